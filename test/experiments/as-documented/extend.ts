@@ -106,7 +106,7 @@ const FAULTS = {
       'check_interval = 100',
       'check_interval = 0',
       'abort stops',
-      /did not begin in time|lock timeout/,
+      /Timed out starting the transaction|lock timeout/,
     ],
   ],
 } as const;

@@ -21,7 +21,7 @@ import type { Outcome } from './upgrade/worker.ts';
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
 const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('../../support/later-release.ts')];
 /** A grant is lost with this advice when its renewal is refused. */
-const ADVICE = /^(unsupported|lock-lost): .*upgrade the package holdfast/;
+const ADVICE = /^(unsupported|lock-lost): .*Upgrade the holdfast package/;
 const LOOPS = ['lease', 'withLock', 'held'] as const;
 const PATIENCE_MS = 40_000;
 
@@ -128,7 +128,9 @@ async function upgradeBreaking(world: World) {
   const isOver = () => countAdvised() === running.length && late.every((one) => one.length >= 2);
   // The results below tell what is missing.
   await eventually(isOver, 'the refusals', PATIENCE_MS).catch(() => {});
-  const others = errorsOf(world.running).filter((error) => !error.includes('upgrade the package'));
+  const others = errorsOf(world.running).filter(
+    (error) => !error.includes('Upgrade the holdfast package'),
+  );
   for (const error of [...new Set(others)].slice(0, 5)) world.context.log(error);
   const faults = {
     'breaking: running processes without advice': running.length - countAdvised(),

@@ -85,7 +85,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const opened = await shop.open();
     await write(opened);
     await protect();
-    await expect(write(opened)).rejects.toThrow('has shown no grant');
+    await expect(write(opened)).rejects.toThrow("isn't fenced by that lock");
     expect(await shop.sales()).toEqual(['old']);
   });
 

@@ -123,7 +123,9 @@ describe
     });
 
     test('paused before its write, Python is refused by the guard', async () => {
-      expect(await pauseBeforeWrite('guarded', programIn('python'))).toMatch(/psycopg.*stale/);
+      expect(await pauseBeforeWrite('guarded', programIn('python'))).toMatch(
+        /psycopg.*Stale fencing token/,
+      );
       expect(await writersOf('guarded')).toEqual(['node']);
     });
 

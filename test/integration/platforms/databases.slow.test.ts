@@ -78,7 +78,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     await (await createPostgresHoldfast(pool, { allowUnsafe: true, locks: imitation.url })).close();
     const args = ['doctor', '--url', `${imitation.url}?allowUnsafe=true`];
     await (await connect(args[2])).close();
-    expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('turn fsync on');
+    expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('Turn on fsync');
   });
 
   test('Neon is refused if commits do not wait for its storage', async () => {
@@ -158,8 +158,8 @@ test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
 });
 
 test.skipIf(!installed('mariadbd')).each([
-  ['8.0.40-Vitess', /is Vitess.*use MySQL/],
-  ['8.0.11-TiDB-v7.5.1', /is TiDB.*use MySQL/],
+  ['8.0.40-Vitess', /is Vitess.*Use MySQL/],
+  ['8.0.11-TiDB-v7.5.1', /is TiDB.*Use MySQL/],
 ])('a MySQL of the version %s is refused by name', async (version, refusal) => {
   await using server = await startMysql('MariaDB', [`--version=${version}`]);
   const pool = mysql.createPool(server.url);

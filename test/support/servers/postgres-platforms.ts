@@ -48,15 +48,15 @@ export const POSTGRES_PLATFORMS: Readonly<Record<string, PostgresPlatform>> = {
   'fsync off': { settings: { fsync: 'off' }, refusal: /fsync off.*allowUnsafe: true/ },
   CockroachDB: {
     sql: replaceFunction('version', 'text', `return 'CockroachDB CCL v25.4.0'`),
-    refusal: /is CockroachDB.*keep the locks in/,
+    refusal: /is CockroachDB.*Keep your locks in/,
   },
   YugabyteDB: {
     sql: replaceFunction('version', 'text', `return 'PostgreSQL 15.12-YB-2025.2.6.0-b0'`),
-    refusal: /is YugabyteDB.*keep the locks in/,
+    refusal: /is YugabyteDB.*Keep your locks in/,
   },
   'Aurora DSQL': {
     sql: 'create schema sys; create function sys.dsql_major_version() returns int return 1; drop extension plpgsql',
-    refusal: /is Aurora DSQL.*keep the locks in/,
+    refusal: /is Aurora DSQL.*Keep your locks in/,
   },
 };
 

@@ -203,7 +203,7 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
         Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the work has failed'));
       await assert.rejects(
         holdfast.withLock('a', work),
-        isOn ? /the work has failed/ : /lacks the session/,
+        isOn ? /the work has failed/ : /doesn't use the callback's session/,
       );
       assert.deepEqual(await readAll(), {});
     }

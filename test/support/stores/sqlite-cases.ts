@@ -167,7 +167,7 @@ const CASES: Cases<SqliteFixture> = {
     };
     await assert.rejects(holdfast.withLock('a', work), {
       code: 'invalid-argument',
-      message: /cannot join/,
+      message: /can't join/,
     });
     assert.deepEqual(await readAll(), {});
   },
@@ -192,7 +192,7 @@ const CASES: Cases<SqliteFixture> = {
       const insert = tx.prepare(`insert or rollback into notes values ('a', 'x')`);
       insert.run();
       assert.throws(() => insert.run(), /UNIQUE/);
-      assert.throws(() => insert.run(), /has rolled/);
+      assert.throws(() => insert.run(), /SQLite rolled back/);
     };
     await assert.rejects(holdfast.withLock('a', work), {
       code: 'invalid-argument',
@@ -211,10 +211,10 @@ const CASES: Cases<SqliteFixture> = {
         `select 1 as [']; end --'`,
         `${trigger}; end`,
       ]) {
-        assert.throws(() => tx.exec(sql), /is not allowed here/, sql);
-        assert.throws(() => tx.prepare(sql), /is not allowed here/, sql);
+        assert.throws(() => tx.exec(sql), /isn't allowed here/, sql);
+        assert.throws(() => tx.prepare(sql), /isn't allowed here/, sql);
       }
-      assert.throws(() => tx.close(), /is not allowed here/);
+      assert.throws(() => tx.close(), /isn't allowed here/);
       tx.exec(
         `${trigger}; select '; commit'; ${INSERT}; savepoint s; delete from notes; rollback to s`,
       );
@@ -313,7 +313,7 @@ const CASES: Cases<SqliteFixture> = {
     own.exec('commit');
     await assert.rejects(holdfast.fence(held(1)), { code: 'stale-token' });
     for (const tx of [own, foreign]) {
-      await assert.rejects(holdfast.fence(held(3), { tx }), /a connection to the guarded file/);
+      await assert.rejects(holdfast.fence(held(3), { tx }), /a connection to the same SQLite file/);
       tx.close();
     }
   },
@@ -369,8 +369,8 @@ const CASES: Cases<SqliteFixture> = {
         '"main" . "locking_mode" = exclusive',
         'query_only /* */ = off',
       ]) {
-        assert.throws(() => tx.exec(`select 1; pragma ${setting}`), /is not allowed here/, setting);
-        if (tx.pragma) assert.throws(() => tx.pragma(setting), /is not allowed here/, setting);
+        assert.throws(() => tx.exec(`select 1; pragma ${setting}`), /isn't allowed here/, setting);
+        if (tx.pragma) assert.throws(() => tx.pragma(setting), /isn't allowed here/, setting);
       }
       tx.exec('pragma user_version = 2; pragma defer_foreign_keys = on; pragma table_info(notes)');
     });
@@ -407,7 +407,7 @@ const CASES: Cases<SqliteFixture> = {
     const describe = () =>
       ['busy_timeout', 'synchronous', 'schema_version'].map((name) => readSetting(shared, name));
     const before = describe();
-    const refusal = { code: 'invalid-argument', message: /a connection of its own/ };
+    const refusal = { code: 'invalid-argument', message: /its own SQLite connection/ };
     await assert.rejects(
       createHoldfast(() => shared),
       refusal,

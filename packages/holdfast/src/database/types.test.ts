@@ -1,4 +1,4 @@
-/** The compiler checks these cases. */
+/** Type tests, which are checked by the compiler. */
 import type Database from 'better-sqlite3';
 import type { ClientSession, Db } from 'mongodb';
 import type { Connection, Mongoose, mongo } from 'mongoose';
@@ -12,13 +12,13 @@ import { createHoldfast as createMysqlHoldfast, type MysqlClient } from './mysql
 import { createHoldfast as createPostgresHoldfast } from './postgres/index.ts';
 import type { SqliteHoldfast } from './sqlite/index.ts';
 
-test('the work gets the session of its own client of MongoDB', () => {
+test("the callback gets its own MongoDB client's session type", () => {
   expectTypeOf<SessionOf<Db>>().toEqualTypeOf<ClientSession>();
   expectTypeOf<SessionOf<Mongoose>>().toEqualTypeOf<mongo.ClientSession>();
   expectTypeOf<SessionOf<Connection>>().toEqualTypeOf<mongo.ClientSession>();
 });
 
-test('joined work gets the type of the enclosing transaction', () => {
+test("a joined callback gets the enclosing transaction's type", () => {
   const join = (holdfast: Holdfast<ClientSession>) =>
     holdfast.withLock('a', (tx, { signal }) =>
       holdfast.withLock('b', (same) => same, { tx, signal }),

@@ -1,6 +1,7 @@
 /**
- * PostgreSQL shows a commit to other statements a moment before it clears the caches in which they look up names. On a
- * busy server that moment can be long. These tests stop an installer in it.
+ * PostgreSQL makes a commit visible slightly before it invalidates the caches that other
+ * connections use to look up names. On a busy server, that window can be long. These tests pause an
+ * installer inside it.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

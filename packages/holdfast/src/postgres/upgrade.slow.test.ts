@@ -1,4 +1,4 @@
-/** The migrator, with a small schema of its own and with the three real ones. */
+/** Tests schema upgrades, with a small test schema and with the three real ones. */
 import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import pg from 'pg';
@@ -38,7 +38,10 @@ const TOY: Schema = {
      create procedure toy.p(inout x int) language sql as 'select x';`,
   ],
 };
-const TOO_NEW = { code: 'unsupported', message: expect.stringContaining('upgrade the package') };
+const TOO_NEW = {
+  code: 'unsupported',
+  message: expect.stringContaining('Upgrade the holdfast package'),
+};
 
 const withStep = (schema: Schema, step: string): Schema => ({
   ...schema,
@@ -187,7 +190,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     ['backend', BACKEND, (url: string) => startClient(url)],
     ['guard', GUARD, (_: string, pool: pg.Pool) => createHoldfast(pool)],
   ] as const)(
-    'the %s repeats a blocked upgrade, and at last says why',
+    'the %s retries a blocked upgrade, and eventually reports why it failed',
     async (part, schema, start) => {
       const { url, pool, begin, ageOf, waitForLockWait } = await createDatabase();
       await pool.query(stepsSql(schema));
@@ -261,14 +264,14 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await value(mayCall)).toBe(true);
   });
 
-  test('an unknown breaking step is refused, also behind a compatible one', async () => {
+  test('an unknown breaking step is rejected, even if a compatible step follows it', async () => {
     const { url, pool } = await createDatabase();
     for (const schema of [BACKEND, GUARD, MIGRATION])
       await pool.query(stepsSql(withStep(withStep(schema, '-- Breaking:\nselect;'), 'select;')));
     await expect(open(url)).rejects.toMatchObject(TOO_NEW);
     await expect(createHoldfast(pool)).rejects.toMatchObject(TOO_NEW);
     await expect(migrate(url, 1)).rejects.toMatchObject(TOO_NEW);
-    await expect(pool.query(printSql())).rejects.toThrow('upgrade the package');
+    await expect(pool.query(printSql())).rejects.toThrow('Upgrade the holdfast package');
   });
 
   test('a breaking step waits for running transactions, and retires only the routines that it names', async () => {
@@ -283,11 +286,11 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await expect(pool.query(misspelled)).rejects.toThrow('unknown routine h');
     await pool.query(stepsSql(next));
     for (const text of ['select toy.f()', 'call toy.p(1)'])
-      await expect(running.query(text)).rejects.toThrow('upgrade the package');
+      await expect(running.query(text)).rejects.toThrow('Upgrade the holdfast package');
     expect([await value('select toy.g()'), await ageOf(next)]).toEqual([2, 'same']);
   });
 
-  test('a schema-only dump gives a working database with a backend of its own', async () => {
+  test('a schema-only dump gives a working database with its own backend', async () => {
     const [source, copy] = [await createDatabase(), await createDatabase()];
     await useLock(source.url, source.pool);
     await migrate(source.url, 1);
@@ -309,7 +312,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await copy.value(backendId)).toBe(await source.value(backendId));
   });
 
-  test('the backend gets no new name while a restore is under way', async () => {
+  test("the backend doesn't get a new ID while a restore is in progress", async () => {
     const { url, pool, value, begin } = await createDatabase();
     await using backend = await open(url);
     const expectNoName = async (): Promise<void> => {

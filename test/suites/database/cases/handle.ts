@@ -91,7 +91,7 @@ export const HANDLE_CASES: Case[] = [
       const warnings: unknown[] = [];
       const holdfast = await open({
         locks: locksUrl,
-        log: (_, text, { name }) => /not used/.test(text) && warnings.push(name),
+        log: (_, text, { name }) => /didn't use its tx/.test(text) && warnings.push(name),
       });
       await holdfast.withLock(a, selling('ann'));
       for (const name of [b, c]) await holdfast.withLock(name, nothing);

@@ -47,10 +47,10 @@ export const JOIN_CASES: Case[] = [
       const fail = (tx: unknown) => holdfast.withLock(b, () => Promise.reject(FAILURE), { tx });
       const ends: [(tx: unknown) => unknown, object][] = [
         [fail, FAILURE],
-        [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
+        [(tx) => fail(tx).catch(nothing), /that joined it failed/],
         [
           (tx) => void holdfast.withLock(c, () => new Promise(nothing), { tx }).catch(nothing),
-          /still runs/,
+          /is still running/,
         ],
       ];
       for (const [end, error] of ends) {
@@ -181,7 +181,7 @@ export const JOIN_CASES: Case[] = [
         }
         await sell(tx, 'without the lock');
       });
-      await assert.rejects(careless, /has released/);
+      await assert.rejects(careless, /released the lock/);
       await expectSales();
     },
   }),

@@ -25,7 +25,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       holdfast,
       writing,
     }) {
-      const warnings = () => own.logs.filter((text) => text.includes('has not used its tx'));
+      const warnings = () => own.logs.filter((text) => text.includes("didn't use its tx"));
       const others = holdfast.defineJob('other');
       const jobs = holdfast.defineJob(
         JOB,

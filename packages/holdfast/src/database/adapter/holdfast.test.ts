@@ -1,4 +1,7 @@
-/** The guard over an adapter in ordinary code, on PostgreSQL through `pg`. `guard/suite.slow.test.ts` runs the common cases. */
+/**
+ * Tests a custom adapter, using PostgreSQL through `pg`. The cases shared by all guards are in
+ * `guard/suite.slow.test.ts`.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import {
@@ -138,7 +141,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       });
   });
 
-  test('slow work outlasts the idle limit and its wait', async () => {
+  test('a slow callback can run longer than the idle timeout and the wait timeout', async () => {
     const { open, value } = await start();
     const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));
     await open({ idleTimeout: '2s' }).withLock('a', slow, { waitTimeout: '2s' });
@@ -202,7 +205,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
 
   test('a call with `waitTimeout: 0` takes a free lock, and commits', async () => {
     const { open, value } = await start();
-    // This clock stands still, because a busy machine may miss the two seconds that such a call has.
+    // Freeze the clock, because a busy machine may miss this call's two-second timeout.
     const clock = new ManualClock();
     await using locks = await connect(openMemoryBackend(), { clock });
     await open({ locks, clock }).withLock('a', write('tried'), { waitTimeout: 0 });
@@ -242,7 +245,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
-  test('a commit without an answer has an unknown outcome, and a failed begin does not', async () => {
+  test("a commit with no response has an unknown outcome, but a failed begin doesn't", async () => {
     const { good, open, value } = await start();
     const reset = () => Promise.reject(new Error('connection reset'));
     const afterCommit = (then: () => Promise<never>) =>
@@ -254,7 +257,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(silent.withFence(held(1), write('x')), 'closed', 'unknown');
   });
 
-  test('a commit counts although the grant ends while it is on its way', async () => {
+  test("a commit succeeds even if the grant ends while it's in flight", async () => {
     const { good, locks, open, value } = await start();
     const grant = await locks.acquire('a');
     let beforeCommit = async () => {};
@@ -383,7 +386,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       await tx.query('rollback to s');
       await writeNote(tx, 'a', 'x');
     });
-    await expect(call).rejects.toThrow('has released "b"');
+    await expect(call).rejects.toThrow('released the lock "b"');
     expect(await value()).toBeUndefined();
   });
 
@@ -391,11 +394,11 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     const { holdfast, good, pool } = await start();
     const missing = undefined as never;
     await expect(createHoldfast({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
-    await expect(createHoldfast({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
+    await expect(createHoldfast({ ...good, pool: missing }, {})).rejects.toThrow('`pool` must be');
     await expect(createHoldfast({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
     await expect(
       createHoldfast({ ...good, listMarks: missing }, { markRetention: '1h' }),
-    ).rejects.toThrow('lacks listMarks');
+    ).rejects.toThrow('is missing listMarks');
     await holdfast.fence(held(5));
     await pool.query('update marks set mark = left(mark, 10)');
     await fails(holdfast.fence(held(1)), 'corrupt');

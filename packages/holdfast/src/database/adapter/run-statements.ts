@@ -1,4 +1,4 @@
-/** Reads and writes an adapter's high-water marks in a transaction of their own. */
+/** Reads and writes an adapter's high-water marks in a separate transaction. */
 import { clampWait } from '../../guard/contract.ts';
 import type { Database } from '../database.ts';
 import type { Limits, Texts } from '../dialect.ts';

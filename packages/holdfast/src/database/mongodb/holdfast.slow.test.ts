@@ -33,7 +33,7 @@ let server: Mongo;
 let root: MongoClient;
 let locks: LockClient;
 
-/** Opens a guard with a client of its own, as a process does. */
+/** Opens a guard with its own client, like a separate process would. */
 async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const client = new MongoClient(server.url, { monitorCommands: true, ...settings });
   onTestFinished(() => client.close());
@@ -276,7 +276,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test('a frozen transaction without a token ends after its idle limit, also for a writer of its documents', async () => {
+    test('aborts a frozen transaction without a token after its idle timeout, even for a writer of its documents', async () => {
       // The timers of this guard never fire, as in a frozen process.
       const [frozen, next] = [
         await open({ clock: new ManualClock(), idleTimeout: '1s' }),
@@ -289,7 +289,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await readCount()).toBe(2);
     });
 
-    test('slow work of a healthy process outlasts its idle limit', async () => {
+    test('a slow callback in a healthy process can run longer than the idle timeout', async () => {
       const [slow, next] = [await open({ idleTimeout: '2s' }), await open()];
       const resume = await slow.stall((work) => slow.holdfast.withIdempotencyKey('a', work));
       await expect(
@@ -454,7 +454,7 @@ describe.skipIf(!installed('mongod'))(
           .enqueueAndWait(undefined, { id: 'a' }),
       );
       await expect(web.holdfast.jobs.cancel('a', 'a', { waitTimeout: '5s' })).rejects.toThrow(
-        'may not end it',
+        "isn't allowed to terminate",
       );
       await resume();
     });
@@ -470,7 +470,7 @@ describe.skipIf(!installed('mongod'))(
       });
       await expect(open()).rejects.toMatchObject({
         code: 'unsupported',
-        message: expect.stringContaining('cannot end'),
+        message: expect.stringContaining("can't abort"),
       });
     });
   },

@@ -54,7 +54,7 @@ export function requireTransaction(tx: unknown): Session {
 
 function throwControlError(method: PropertyKey): never {
   throw invalidArgument(
-    `session.${String(method)} isn't allowed inside a callback. Holdfast commits when the callback returns and rolls back when it throws.`,
+    `session.${String(method)} isn't allowed here. Holdfast commits when the callback returns and rolls back when it throws.`,
   );
 }
 

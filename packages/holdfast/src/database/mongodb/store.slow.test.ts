@@ -1,4 +1,4 @@
-/** Jobs and effects on a replica set that is slow. test/suites/jobs has the rest. */
+/** Tests jobs and effects on a slow replica set. The other job tests are in test/suites/jobs. */
 import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';

@@ -1,4 +1,7 @@
-/** Which transactions a successor ends, and which it leaves alone. `prove progress` kills and freezes real processes. */
+/**
+ * Tests which transactions a new holder kills and which it leaves alone. `prove progress` covers
+ * this with real crashed and frozen processes.
+ */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
@@ -36,7 +39,10 @@ async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
   const sell = (customer: string) => async (tx: unknown) =>
     void (await orm.sell(tx, { seat: '1', customer }));
 
-  /** Leaves a transaction open after its sale. `finish` lets it go on, and tells whether it has committed. */
+  /**
+   * Makes a sale and leaves its transaction open. `finish` resumes it and reports whether it
+   * committed.
+   */
   async function hold(
     begin: (work: (tx: unknown) => Promise<void>) => Promise<unknown>,
     statement = 'do 0',

@@ -1,4 +1,7 @@
-/** Each client on a real server. `prove orms --long` runs this file with all clients, and on MySQL too. */
+/**
+ * Tests each client against a real server. `prove orms --long` runs this file with every client,
+ * and on MySQL as well as MariaDB.
+ */
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { createPool } from 'mysql2/promise';
@@ -63,7 +66,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('goes on after a failed statement, and after a failed nested transaction', async () => {
+  it('continues after a failed statement or a failed nested transaction', async () => {
     const failing = (inner: unknown) =>
       sell(inner, 'bob').then(() => Promise.reject(new Error('no')));
     await holdfast.withLock('a', async (tx) => {
@@ -215,7 +218,7 @@ describe.skipIf(lacking)('the guard', () => {
     await createHoldfast(admin, { unprotectedTables: ['visits'] });
   });
 
-  it('needs no right to create tables once its own exist', async () => {
+  it("doesn't need the create privilege once its tables exist", async () => {
     await admin.query(
       "create database other; create user app@'127.0.0.1'; grant select, insert, update, delete on other.* to app@'127.0.0.1'",
     );
@@ -268,7 +271,9 @@ describe.skipIf(lacking)('the guard', () => {
         'prepare',
         'changeUser',
       ])
-        await expect(async () => (tx as Foreign)[method](), method).rejects.toThrow('not allowed');
+        await expect(async () => (tx as Foreign)[method](), method).rejects.toThrow(
+          "isn't allowed",
+        );
     });
   });
 

@@ -1,4 +1,7 @@
-/** The guard's tables: under unusual settings of the connection, beside other transactions, and their cost in statements. */
+/**
+ * Tests the guard's tables with unusual connection settings and concurrent transactions, and counts
+ * the statements that the guard sends.
+ */
 import { randomUUID } from 'node:crypto';
 import { CamelCasePlugin, Kysely, MysqlDialect } from 'kysely';
 import type { PoolConnection, PoolOptions } from 'mysql2/promise';
@@ -166,7 +169,7 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
     expect(await readSettings()).toEqual(before);
   });
 
-  it('refuses a stale grant, also in a transaction of the application', async () => {
+  it("rejects a stale grant, even in the application's own transaction", async () => {
     const { holdfast, pool } = await open();
     const { lock, old, next, last } = await takeGrants();
     await holdfast.fence(next, { lock });
@@ -199,7 +202,7 @@ describe.skipIf(lacking)('the guard', () => {
     const { holdfast, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
     await holdfast.withLock('a', (tx) => tx.query(text));
     await pool.query(`set sql_mode = '${mode}'`);
-    await expect(holdfast.withLock('a', (tx) => tx.query(text))).rejects.toThrow('not allowed');
+    await expect(holdfast.withLock('a', (tx) => tx.query(text))).rejects.toThrow("isn't allowed");
   });
 
   it('leaves no named lock on its connection, and keeps those of the application', async () => {

@@ -49,7 +49,7 @@ function findRejected(text: string, sqlMode: string): string | undefined {
 
 export function controlError(statement: string): HoldfastError {
   return invalidArgument(
-    `${JSON.stringify(statement.trim().slice(0, 40))} isn't allowed inside a callback, because it could end the transaction. Holdfast commits when the callback returns and rolls back when it throws. Use a savepoint, or run this outside the callback.`,
+    `${JSON.stringify(statement.trim().slice(0, 40))} isn't allowed here, because it could end the transaction. Holdfast commits when the callback returns and rolls back when it throws. Use a savepoint, or run this outside the callback.`,
   );
 }
 

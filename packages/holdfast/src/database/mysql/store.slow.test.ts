@@ -1,4 +1,7 @@
-/** What only MySQL can do to the tables for jobs. `marks.slow.test.ts` has the unusual settings of a connection. */
+/**
+ * Tests MySQL-specific behavior of the job tables. Unusual connection settings are covered in
+ * `marks.slow.test.ts`.
+ */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
@@ -72,7 +75,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     expect(await holdfast.effect(name, () => 1)).toBe(1);
   });
 
-  it('counts simultaneous starts, also in a nested transaction', async () => {
+  it('counts concurrent enqueues, even in a nested transaction', async () => {
     const { orm, holdfast } = await open();
     const jobs = holdfast.defineJob(name);
     await jobs.enqueue(undefined, { id: 'known' });

@@ -1,4 +1,7 @@
-/** What ORMs do around their own transactions must also happen around those of the guard. */
+/**
+ * Tests that guarded transactions get the same hooks, flushes, and contexts as an ORM's own
+ * transactions.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { MikroORM, EntitySchema as MikroSchema, RequestContext } from '@mikro-orm/postgresql';
 import { Sequelize } from 'sequelize';
@@ -19,7 +22,7 @@ import type { Foreign } from './foreign.ts';
 const ANN = { seat: '1', customer: 'ann' };
 const fail = () => Promise.reject(new Error('no'));
 
-describe.skipIf(!hasPostgres)('the work', () => {
+describe.skipIf(!hasPostgres)('the callback', () => {
   const { servers } = usePostgres();
 
   async function setUp<L extends Library>(open: (url: string, max: number) => Promise<L>) {
@@ -39,7 +42,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     return { orm, holdfast, pool, customers: () => customersOf(pool, '1') };
   }
 
-  it('of MikroORM is flushed before the commit, also through an injected manager, and never later', async () => {
+  it('with MikroORM is flushed before the commit and never later, even through an injected manager', async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     await expect(
       holdfast.withLock('a', () => orm.client.em.insert(orm.sales, { ...ANN }).then(fail)),
@@ -53,7 +56,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('of MikroORM sees no entity from before its lock', async () => {
+  it('with MikroORM sees no entity from before its lock', async () => {
     const { orm, holdfast, pool } = await setUp(openMikroOrm);
     const rename = (name: string) => pool.query('update sales set customer = $1', [name]);
     const request = orm.client.em.fork();
@@ -68,7 +71,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     await expect(joining).rejects.toThrow('withLock([a, b], callback)');
   });
 
-  it('of MikroORM cannot leave its transaction', async () => {
+  it('with MikroORM cannot leave its transaction', async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     type Manager = typeof orm.client.em;
     const escapes: ((em: Manager) => Promise<unknown>)[] = [
@@ -80,7 +83,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     ];
     for (const leave of escapes) {
       const failing = holdfast.withLock('a', async (em) => {
-        await expect(leave(em)).rejects.toThrow('not allowed');
+        await expect(leave(em)).rejects.toThrow("isn't allowed");
         await orm.sell(em, ANN);
         await orm.sell(em.fork(), ANN);
         await fail();
@@ -90,7 +93,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('of MikroORM includes raw statements on its connection', async () => {
+  it('with MikroORM includes raw statements on its connection', async () => {
     const { holdfast, customers } = await setUp(openMikroOrm);
     const insert = "insert into sales (seat, customer) values ('1', 'ann')";
     await expect(
@@ -99,7 +102,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('of MikroORM fails if it changes an entity of its caller, which it would not save', async () => {
+  it('with MikroORM fails if it changes an entity of its caller, which it would not save', async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     const { em } = orm.client;
     await orm.sell(em.fork(), ANN);
@@ -110,7 +113,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
         sale.customer = 'bob';
       });
       await expect(changing).rejects.toThrow('load the entity again');
-      await expect(holdfast.withLock('a', fail)).rejects.toThrow('flush before the call');
+      await expect(holdfast.withLock('a', fail)).rejects.toThrow('Flush before the call');
       await em.flush();
       em.getReference(orm.sales, 99 as never);
       await holdfast.withLock('a', (tx) => orm.sell(tx, ANN));
@@ -118,7 +121,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await customers()).toEqual(['bob', 'ann']);
   });
 
-  it("of MikroORM fails if it changes a collection of its caller's entity", async () => {
+  it("with MikroORM fails if it changes a collection of its caller's entity", async () => {
     const parts = new MikroSchema<Foreign>({
       name: 'piece',
       properties: {
@@ -168,7 +171,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     }
   });
 
-  it('of TypeORM returns entities whose lazy relations load, and writes nothing later', async () => {
+  it('with TypeORM returns entities whose lazy relations load, and writes nothing later', async () => {
     class Part {
       declare id: number;
       declare parent: Promise<Part>;
@@ -224,7 +227,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(hooks).toBe(3);
   });
 
-  it('of TypeORM includes what subscribers write before the commit', async () => {
+  it('with TypeORM includes what subscribers write before the commit', async () => {
     const { orm, holdfast, customers } = await setUp(openTypeorm);
     const seen: unknown[] = [];
     orm.client.subscribers.push({
@@ -237,7 +240,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(seen).toEqual([['ann'], 'rollback']);
   });
 
-  it('of Sequelize needs no `transaction` under `useCLS`, and has `afterCommit`', async () => {
+  it("with Sequelize doesn't need `transaction` under `useCLS`, and supports `afterCommit`", async () => {
     const { orm, holdfast, customers } = await setUp(openSequelize);
     const sellAndFail = () =>
       expect(holdfast.withLock('a', () => orm.sell(orm.client, ANN).then(fail))).rejects.toThrow(

@@ -1,4 +1,4 @@
-/** The compiler checks this file. */
+/** Type tests, which are checked by the compiler. */
 import type { EntityManager as MikroManager, MikroORM } from '@mikro-orm/mysql';
 import type { BetterSQLite3Database } from 'drizzle-orm/better-sqlite3';
 import type { MySql2Database } from 'drizzle-orm/mysql2';
@@ -14,7 +14,7 @@ import type { PostgresClient, TransactionOf } from '../postgres/index.ts';
 
 type OnBoth<C> = [TransactionOf<C>, MysqlTransaction<C>];
 
-it("the work gets the ORM's own type of transaction", () => {
+it("the callback gets the ORM's own transaction type", () => {
   expectTypeOf<OnBoth<DataSource>>().toEqualTypeOf<[EntityManager, EntityManager]>();
   expectTypeOf<OnBoth<Sequelize>>().toEqualTypeOf<[Transaction, Transaction]>();
   expectTypeOf<OnBoth<MikroORM>>().toEqualTypeOf<[MikroORM['em'], MikroORM['em']]>();

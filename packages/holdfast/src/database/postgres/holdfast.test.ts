@@ -1,4 +1,7 @@
-/** The guard's SQL: the rule, the function `holdfast_guard.fence`, and protected tables. */
+/**
+ * Tests the guard's SQL: the fencing rule, the `holdfast_guard.fence` function, and protected
+ * tables.
+ */
 
 import fc from 'fast-check';
 import pg from 'pg';
@@ -147,7 +150,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await tx.query('select * from seat');
       await expect(protectTable(pool, 'seat', { lock: 'seats' })).rejects.toMatchObject({
         code: 'deadline-exceeded',
-        message: expect.stringContaining('try again'),
+        message: expect.stringContaining('Try again'),
       });
     });
     await protectTable(pool, 'seat', { lock: 'seats' });
@@ -171,10 +174,12 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('names the holder that has raised the mark', async () => {
+  it('names the holder that advanced the high-water mark', async () => {
     await guard.fence({ ...held('seat/1', 34), holder: 'worker-2' });
     const stale = guard.fence(held('seat/1', 33));
-    await expect(stale).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at 20/);
+    await expect(stale).rejects.toThrow(
+      /^Stale fencing token 33: .* token 34 from a newer lock holder \(worker-2 at 20/,
+    );
   });
 
   it('needs the name of the lock for a received grant, and lets no reader write', async () => {
@@ -247,7 +252,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
-  it.skipIf(!hasPooler)('reports a refused login, also behind PgBouncer', async () => {
+  it.skipIf(!hasPooler)('reports a rejected login, even behind PgBouncer', async () => {
     for (const { url } of [server, pooler]) {
       const stranger = new pg.Pool({ connectionString: url.replace('postgres@', 'nobody@') });
       await expect(createHoldfast(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
@@ -275,7 +280,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
     await expect(protectTable(pool, 'seat', { lock: 'seat/{id}' })).rejects.toThrow('no column id');
     await expect(protectTable(pool, 'seat', { lock: '{number}/{id}' })).rejects.toThrow(
-      'write one column',
+      'exactly one column',
     );
     await unprotectTable(pool, 'seat');
     await protectTable(pool, 'seat', { lock: 'seat/{number}' });
@@ -340,7 +345,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     ]) {
       const { code, stderr } = await server.psql(statement);
       expect(code).not.toBe(0);
-      expect(stderr).toContain("table public.seat is protected by the lock 'seats'");
+      expect(stderr).toContain("Table public.seat is protected by the lock 'seats'");
       expect(stderr).toContain(`select holdfast_guard.fence('seats', TOKEN)`);
     }
     const passing = await server.psql(
@@ -351,7 +356,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const stale = await server.psql(
       `begin; select holdfast_guard.fence('seats', 33); update seat set owner = 'x'; commit`,
     );
-    expect(stale.stderr).toContain('stale: token 33 < mark 34');
+    expect(stale.stderr).toContain(
+      'Stale fencing token 33: this resource has already seen token 34',
+    );
     expect((await server.psql('select owner from seat')).stdout).toBe('p');
   });
 
@@ -372,7 +379,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await admit(bare, held('r', 5));
       await admitRead(bare, held('r', 5));
       await bare.query('commit');
-      // Refused outside of a transaction even though it would not raise the mark.
+      // It's rejected outside a transaction even though it wouldn't advance the high-water mark.
       await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
       // Statements that are sent in one text.
       await bare.query('begin');
@@ -403,7 +410,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('protects partitions, also when they are written to and truncated directly', async () => {
+  it("protects partitions, even when they're written to or truncated directly", async () => {
     await pool.query(`drop table if exists event;
       create table event (id int, day int) partition by list (day);
       create table event_1 partition of event for values in (1)`);
@@ -429,7 +436,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
     for (const missing of ['', undefined]) {
       const unnamed = protectTable(pool, 'seat', { lock: missing as string });
-      await expect(unnamed).rejects.toThrow('name the lock that protects table');
+      await expect(unnamed).rejects.toThrow('A lock name is required to protect table');
     }
     await protectTable(pool, 'event', { lock: 'events' });
     await expect(pool.query('truncate event_2')).rejects.toMatchObject({ code: 'HF002' });
@@ -616,7 +623,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await read();
     await writeOnce();
     await read();
-    await expect(writeOnce()).rejects.toThrow('each token acts only once');
+    await expect(writeOnce()).rejects.toThrow('a single-use token works only once');
   });
 
   it('does not compare the tokens of two backends', async () => {
@@ -640,7 +647,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await tx.query('rollback to savepoint s');
       await expect(tx.query(`update seat set id = '2'`)).rejects.toThrow("'seat/2'");
       await tx.query('rollback to savepoint s');
-      await expect(tx.query('truncate seat')).rejects.toThrow('cannot be truncated');
+      await expect(tx.query('truncate seat')).rejects.toThrow("can't be truncated");
       await tx.query('rollback to savepoint s');
       await admit(tx, held('seat/2', 3));
       await tx.query(`update seat set id = '2'`);
@@ -707,7 +714,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     ): Promise<unknown> => by.withFence(grant, (tx) => tx.query('delete from seat'), options);
     await write(readWrite, shared);
     const stale = write(readWrite, { ...shared, token: 5 }, { lock: 'orders' });
-    await expect(stale).rejects.toThrow('5 < mark 9');
+    await expect(stale).rejects.toThrow('token 5: this resource has already seen token 9');
     // A plain lock and a read-write lock of the same name are different locks, for a protected table too.
     await protectTable(pool, 'seat', { lock: 'orders' });
     await write(guard, held('orders', 3), { lock: 'orders' });
@@ -736,11 +743,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const permits = await createHoldfast(pool, { kind: 'semaphore' });
     const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
     await permits.withFence(permit, async () => {});
-    await expect(permits.fence({ ...permit, token: 4 })).rejects.toThrow('4 < mark 5');
+    await expect(permits.fence({ ...permit, token: 4 })).rejects.toThrow(
+      'token 4: this resource has already seen token 5',
+    );
     await permits.fence({ ...permit, token: 4, slot: 6 });
   });
 
-  it('makes newer writers wait for readers, and refuses older ones', async () => {
+  it('makes newer writers wait for readers, and rejects older writers', async () => {
     await transaction((tx) => admit(tx, held('r', 10)));
     const reader = await pool.connect();
     await reader.query('begin');
@@ -755,12 +764,12 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     reader.release();
     await writer;
     await expect(transaction((tx) => admitRead(tx, held('r', 20)))).rejects.toThrow(
-      'stale: token 20 < mark 30',
+      'Stale fencing token 20: this resource has already seen token 30',
     );
     await transaction((tx) => admitRead(tx, held('r', 40)));
     await transaction((tx) => admitRead(tx, held('r', 35)));
     await expect(transaction((tx) => admit(tx, held('r', 39)))).rejects.toThrow(
-      'stale: token 39 < mark 40',
+      'Stale fencing token 39: this resource has already seen token 40',
     );
   });
 
@@ -779,11 +788,11 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const { rows } = await pool.query('select token::int from holdfast_guard.reader');
     expect(rows).toEqual([{ token: 24 }]);
     await expect(transaction((tx) => admit(tx, held('r', 23)))).rejects.toThrow(
-      'stale: token 23 < mark 24',
+      'Stale fencing token 23: this resource has already seen token 24',
     );
   });
 
-  it('refuses an older writer that has waited for a reader', async () => {
+  it('rejects an older writer that waited for a reader', async () => {
     await transaction((tx) => admit(tx, held('r', 10)));
     let older: Promise<unknown> | undefined;
     await transaction(async (tx) => {
@@ -879,7 +888,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
            is_permanent boolean default false, wait_ms integer default null) returns bigint
          language sql as 'select token'`,
       );
-      await expect(createHoldfast(bare)).rejects.toThrow('cannot be guarded: it admitted');
+      await expect(createHoldfast(bare)).rejects.toThrow('it accepted a stale fencing token');
     } finally {
       await bare.end();
     }

@@ -1,4 +1,7 @@
-/** What makes jobs fast on PostgreSQL, and what that must not break: group commit, cached plans, and notifications. */
+/**
+ * Tests that the job optimizations on PostgreSQL (group commit, cached plans, and notifications)
+ * work and don't break any guarantees.
+ */
 import { randomUUID } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type pg from 'pg';

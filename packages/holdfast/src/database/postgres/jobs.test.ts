@@ -1,4 +1,7 @@
-/** What only PostgreSQL does to jobs: roles, isolation levels, poolers, and its planner. test/suites/jobs has the rest. */
+/**
+ * Tests how jobs handle PostgreSQL's roles, isolation levels, poolers, and planner. The other job
+ * tests are in test/suites/jobs.
+ */
 
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
@@ -145,7 +148,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     },
   );
 
-  it('a response and its store outlast a database that is read-only for a moment', async () => {
+  it("an effect's response and its store survive a database that's briefly read-only", async () => {
     const { holdfast, pool } = await open({ settings: { max: 1 } });
     const call = () => pool.query('set default_transaction_read_only = on').then(() => 'paid');
     expect(
@@ -153,7 +156,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     ).toBe('paid');
   });
 
-  it('a start outlasts a database that is read-only for a moment', async () => {
+  it("enqueue survives a database that's briefly read-only", async () => {
     const { holdfast, pool } = await open({ settings: { max: 1 } });
     await pool.query('set default_transaction_read_only = on');
     expect((await holdfast.defineJob('read-only').enqueue(undefined, { id: 'a' })).created).toBe(
@@ -188,7 +191,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await hangInCommit('foreign');
     const { holdfast } = await open({ url: asRole(server.url, 'migrator') });
     await expect(holdfast.jobs.cancel('foreign', 'a', { waitTimeout: '5s' })).rejects.toThrow(
-      'use the same user',
+      'Connect as the same user',
     );
   });
 
@@ -204,7 +207,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       await owner.query('delete from holdfast_guard.workers');
       return logs.join();
     };
-    await expect.poll(expireAndReadLogs, { timeout: 20_000 }).toContain('use the same user');
+    await expect.poll(expireAndReadLogs, { timeout: 20_000 }).toContain('Connect as the same user');
   });
 
   it('a hook that fails after a commit costs the job neither a page nor its attempt', async () => {
@@ -260,14 +263,14 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect(() => holdfast.locks.counter('a')).not.toThrow();
   });
 
-  it('start refuses the pool in place of a transaction', async () => {
+  it("enqueue rejects a pool that's passed instead of a transaction", async () => {
     const { holdfast, pool } = await open();
     await expect(
       holdfast.defineJob('pool').enqueue(undefined, { id: 'a', tx: pool as never }),
     ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
-  it('a script that runs its own job ends by itself, and installs no backend', async () => {
+  it("a script that runs its own job exits on its own, and doesn't install a backend", async () => {
     const script = `import pg from 'pg'; import { createHoldfast } from 'holdfast/postgres';
       const holdfast = await createHoldfast(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
       console.log(await holdfast.defineJob('script', (_, job) => job.complete(() => 'done'), { worker: false }).enqueueAndWait());`;

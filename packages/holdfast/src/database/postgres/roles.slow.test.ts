@@ -1,4 +1,4 @@
-/** The rights of roles on the objects of the guard. */
+/** Tests each role's privileges on the guard's objects. */
 
 import { execFileSync } from 'node:child_process';
 import pg from 'pg';
@@ -99,7 +99,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       alter table sales add foreign key (seat) references seats on delete cascade; grant delete on seats to app`);
     await protectTable(migrator, 'sales', { ...protection, mode: 'report' });
     await app.query(`insert into sales (seat) values ('1')`);
-    const warning = expect.stringMatching(/^WARNING: +holdfast would refuse: .* 'sales\/1'/);
+    const warning = expect.stringMatching(
+      /^WARNING: +Holdfast would reject this write in enforce mode: .* 'sales\/1'/,
+    );
     expect(await server.psql(`set role app; ${change}`)).toMatchObject({
       code: 0,
       stderr: warning,
@@ -180,7 +182,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
     const grant = { lock: 'restored', token: 1 };
     try {
-      await expect(createHoldfast(other)).rejects.toThrow('rights differ');
+      await expect(createHoldfast(other)).rejects.toThrow('has the wrong privileges');
       await createHoldfast(owner);
       const write = async () => await (await createHoldfast(other)).fence(grant);
       await expect(write()).rejects.toMatchObject({ code: 'permission-denied' });
@@ -191,7 +193,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     }
   });
 
-  it('default privileges give no rights on the objects of the guard, also after a restore', async () => {
+  it("default privileges don't grant access to the guard's objects, even after a restore", async () => {
     await pool.query('create database generous');
     await pool.query('create role holder');
     const url = server.url.replace(/postgres$/, 'generous');

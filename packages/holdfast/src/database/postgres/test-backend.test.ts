@@ -1,4 +1,7 @@
-/** Tests with `memory:` share a database with the application. `prove test-runners` has the usual cases. */
+/**
+ * Covers tests that use `memory:` locks while sharing a database with the application. The common
+ * cases are in `prove test-runners`.
+ */
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';

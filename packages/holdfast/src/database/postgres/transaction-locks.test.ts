@@ -1,4 +1,7 @@
-/** What keeps transaction locks and leases apart: the check of the lock request, and the pin of the backend. */
+/**
+ * Tests the two things that keep transaction locks and leases mutually exclusive: checking the lock
+ * request and pinning the backend.
+ */
 
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -77,7 +80,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await moved.withLock('a', (grant) => holdfast.withFence(grant, nothing));
   });
 
-  it('refuse an older grant after a newer holder has rolled back', async () => {
+  it('reject an older grant after a newer holder rolled back', async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     const older = await locks.withLock('a', String);
     await locks.withLock('a', async (grant) => {

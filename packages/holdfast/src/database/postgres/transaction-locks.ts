@@ -50,7 +50,7 @@ export class PostgresLocks implements TransactionLocks {
     this.#locating = undefined;
   }
 
-  /** Returns a SQL expression that takes all the locks, or takes none and evaluates to null. */
+  /** Returns a SQL expression that takes all the locks or none. It's null in the latter case. */
   holdSql({ names, waitMs }: NonNullable<Plan['hold']>, idleMs: number): string {
     if (!this.#backend) return 'null::text';
     const { schema } = this.#backend;

@@ -1,4 +1,4 @@
-/** Transactions that the guard runs, with each client, as a role that owns nothing. */
+/** Tests guarded transactions with each client, using a role that doesn't own any objects. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
@@ -50,7 +50,7 @@ const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => 
 /** Blocks the event loop, as a pause of the process does. */
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
-/** Members of a client of `pg` that are missing in its type. */
+/** Members of a `pg` client that are missing from its type. */
 interface Wired {
   readonly connection: {
     readonly stream: { destroy(): void; pause(): void; resume(): void };
@@ -163,12 +163,12 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       await sell(tx);
       await orm.raw(tx, 'select 1 / 0').then(null, () => {});
     });
-    const message = expect.stringContaining('rolled the transaction back');
+    const message = expect.stringContaining('rolled back the transaction');
     await expect(swallowing).rejects.toMatchObject({ message, outcome: 'rejected' });
     expect(await customers()).toEqual([]);
   });
 
-  it('goes on after a nested transaction has failed', async () => {
+  it('continues after a nested transaction fails', async () => {
     const failing = async (inner: unknown): Promise<void> => {
       await sell(inner, 'bob');
       throw new Error('no');
@@ -180,7 +180,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('stores no statement that waits while another one fails, or that comes after the work', async () => {
+  it("doesn't commit a statement that's queued while another fails, or sent after the callback", async () => {
     const failing = holdfast.withFence(grant, (tx) => [
       orm.raw(tx, 'select 1 / 0'),
       sell(tx),
@@ -210,7 +210,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   });
 
   it('reports a commit that is hidden by the old syntax of strings', async () => {
-    const message = expect.stringContaining('has ended the transaction');
+    const message = expect.stringContaining("ended Holdfast's transaction");
     for (const end of ['commit', 'rollback', 'commit; begin', 'commit and chain']) {
       const hidden = holdfast.withFence(grant, async (tx) => {
         await orm.raw(tx, 'set local standard_conforming_strings = off');
@@ -313,10 +313,10 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual(['bob']);
   });
 
-  it('has the isolation of its guard, and is not accepted in place of the client', async () => {
+  it("uses its guard's isolation level, and can't be passed as the client", async () => {
     const strict = await createHoldfast(orm.client, { isolation: 'serializable' });
     await strict.withFence(grant, async (tx) => {
-      await expect(createHoldfast(tx as never)).rejects.toThrow('takes no open transaction');
+      await expect(createHoldfast(tx as never)).rejects.toThrow("can't use an open transaction");
       await orm.raw(
         tx,
         `insert into sales values (0, '1', current_setting('transaction_isolation'))`,
@@ -465,7 +465,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(runs).toBe(4);
   });
 
-  it('loses no run to a serialization failure', async () => {
+  it("doesn't lose a run to a serialization failure", async () => {
     await using locks = await connect('memory:', { log: () => {} });
     await using strict = await createHoldfast(pool, { locks, isolation: 'serializable' });
     const haveRead = deferred<void>();
@@ -554,7 +554,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     const client = postgres(url, { max: 1 });
     onTestFinished(() => client.end());
     await enterOn(client, held('r', 5), async (tx) => {
-      await expect(tx`select 1; ${tx`${[tx`commit`]}`}`.simple()).rejects.toThrow('not allowed');
+      await expect(tx`select 1; ${tx`${[tx`commit`]}`}`.simple()).rejects.toThrow("isn't allowed");
       expect(await tx`select ${'; commit'} as text`).toEqual([{ text: '; commit' }]);
     });
   });
@@ -576,7 +576,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       await tx('seat').insert({ id: '1' });
       await tx[end]();
     });
-    await expect(ending).rejects.toThrow('is not allowed here');
+    await expect(ending).rejects.toThrow("isn't allowed here");
     expect(await client('seat')).toEqual([]);
     await client.destroy();
   });
@@ -592,7 +592,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await pool.query('select 1');
   });
 
-  it('reports a backend that has ended as a lost connection, also if the socket stays open', async () => {
+  it('reports a terminated server process as a lost connection, even if the socket stays open', async () => {
     const proxy = createServer((inbound) => {
       const outbound = createConnection(server.port, '127.0.0.1').on('error', () => {});
       inbound.on('error', () => {}).on('data', (data) => outbound.write(data));
@@ -634,12 +634,12 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     const unseen = guard.withFence(held('seats', 7), async (tx) => {
       await tx.query('select 1 / 0').catch(() => {});
     });
-    await expect(unseen).rejects.toThrow('rolled the transaction back');
+    await expect(unseen).rejects.toThrow('rolled back the transaction');
     expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'a' }]);
     expect(await markOf('seats')).toBe(5);
   });
 
-  it('reuses no connection of Kysely whose rollback was not answered', async () => {
+  it("doesn't reuse a Kysely connection whose rollback got no response", async () => {
     const impatient = new pg.Pool({ connectionString: url, max: 1, query_timeout: 300 });
     const db = new Kysely<unknown>({ dialect: new PostgresDialect({ pool: impatient }) });
     const slow = enterOn(db, held('r', 5), async (tx) => {
@@ -671,7 +671,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   it.each(['returns', 'throws', 'throws in a savepoint'])(
-    'leaves the next transaction of postgres.js alone when work whose connection was lost %s',
+    'leaves the next postgres.js transaction alone when a callback that lost its connection %s',
     async (end) => {
       const sqlClient = postgres(url, { max: 1, onnotice: () => {} });
       const [isLost, goOn] = [deferred<void>(), deferred<void>()];
@@ -711,7 +711,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     expect((await pool.query('select id from seat')).rows).toEqual([]);
   });
 
-  it('refuses statements that begin or end a transaction, before they do harm', async () => {
+  it('rejects statements that begin or end a transaction before they take effect', async () => {
     const sqlClient = postgres(url, { max: 1 });
     const refused = {
       code: 'invalid-argument',
@@ -830,7 +830,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     }
   });
 
-  it('ends a transaction of postgres.js only after its savepoints', async () => {
+  it('waits for savepoints before ending a postgres.js transaction', async () => {
     const sqlClient = postgres(url, { max: 1 });
     const forgotten = await enterOn(sqlClient, held('r', 5), async (tx) => ({
       savepoint: tx.savepoint(async (inner) => {
@@ -844,7 +844,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await sqlClient.end();
   });
 
-  it('sends the queries in an array that the work returns, as postgres.js does', async () => {
+  it('sends the queries in an array that the callback returns, as postgres.js does', async () => {
     const sqlClient = postgres(url, { max: 1 });
     const insert = (tx: postgres.TransactionSql) => [
       tx`insert into seat values ('a') returning id`,
@@ -946,7 +946,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     });
   });
 
-  it('does not wait for ever for an answer when the network is lost', async () => {
+  it("doesn't wait forever for a response when the network is down", async () => {
     const clock = new ManualClock();
     const own = new pg.Pool({ connectionString: url, max: 1 });
     const timed = await createHoldfast(own, { clock });

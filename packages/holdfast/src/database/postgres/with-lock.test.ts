@@ -1,4 +1,7 @@
-/** What is particular to `withLock` on PostgreSQL. `test/suites/database` has what all databases share. */
+/**
+ * Tests PostgreSQL-specific behavior of `withLock`. The cases shared by all databases are in
+ * `test/suites/database`.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -84,7 +87,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   });
   afterAll(() => orm.close());
 
-  it('holds free names with the transaction alone, also for an observer', async () => {
+  it('holds uncontended locks with just the transaction, even with an observer', async () => {
     const { lastToken } = await locks.backend.status();
     await holdfast.withLock('free', (tx) => sell(tx), { onWait() {} });
     await holdfast.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
@@ -107,7 +110,9 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     });
 
   it(
-    name === 'Kysely' ? 'asks for `locks`' : 'needs no `locks`, also for a name that a lease holds',
+    name === 'Kysely'
+      ? 'asks for `locks`'
+      : "doesn't need `locks`, even for a lock that's held by a lease",
     async () => {
       const alone = await openHoldfast(orm.client);
       if (name === 'Kysely')
@@ -178,7 +183,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('sends no statement after its lock was broken, and does not hold up the next holder', async () => {
+  it("stops sending statements after its lock is broken, and doesn't hold up the next holder", async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const hasBegun = deferred<void>();
     const loop = async (tx: pg.PoolClient): Promise<void> => {
@@ -332,7 +337,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       };
       await holdfast.withLock('b', fail, { tx: outer });
     });
-    await expect(failing).rejects.toThrow('rolled the transaction back');
+    await expect(failing).rejects.toThrow('rolled back the transaction');
     expect(wasFree).toBe(false);
   });
 
@@ -344,14 +349,14 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
         tx: outer,
       });
     });
-    await expect(careless).rejects.toThrow('has released "b"');
+    await expect(careless).rejects.toThrow('released the lock "b"');
     const again = holdfast.withLock('a', async (outer) => {
       await outer.query('savepoint s');
       await holdfast.withLock('b', insertAnn, { tx: outer });
       await outer.query('rollback to s');
       await holdfast.withLock('b', () => insert(admin, 'without the lock'), { tx: outer });
     });
-    await expect(again).rejects.toThrow('has released "b"');
+    await expect(again).rejects.toThrow('released the lock "b"');
     expect(await customers()).toEqual([]);
   });
 
@@ -365,7 +370,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('commits no half of a call that the work of `withFence` has not awaited', async () => {
+  it("doesn't commit half of a call that the `withFence` callback didn't await", async () => {
     const { holdfast, locks: own } = await openProcess();
     const transfer = (tx: pg.PoolClient) =>
       insert(tx, 'debit')
@@ -375,11 +380,11 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       pause(150, void holdfast.withLock('b', transfer, { tx: outer }).catch(() => {}));
     await expect(
       own.withLock('a', (grant) => holdfast.withFence(grant, forgetful)),
-    ).rejects.toThrow('await it');
+    ).rejects.toThrow('Await it');
     expect(await customers()).toEqual([]);
   });
 
-  it('takes no further locks in the server when it is joined again', async () => {
+  it("doesn't take more server locks when it's joined again", async () => {
     const { holdfast } = await openProcess();
     const count = 'select from pg_locks where pid = pg_backend_pid()';
     await holdfast.withLock('a', async (outer) => {
@@ -413,7 +418,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     ]);
     await expect(
       strict.withLock('a', (outer) => strict.withLock('b', insertAnn, { tx: outer })),
-    ).rejects.toThrow('all locks at once');
+    ).rejects.toThrow('all the locks at once');
     await expect(
       strict.withLock('a', (outer) => holdfast.withLock('b', insertAnn, { tx: outer })),
     ).rejects.toThrow('fence(grant');
@@ -482,7 +487,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
     const holdfast = await openHoldfast(pool, { locks: own, idleTimeout: '1s' });
     await holdfast.withLock('a', () => once(controller.signal, 'abort'));
-    expect(controller.signal.reason).toContain('in place of tx');
+    expect(controller.signal.reason).toContain('instead of tx');
   });
 });
 

@@ -12,7 +12,7 @@ const TRIGGER = /\bcreate\s+(temp\w*\s+)?trigger\b.*?;\s*end\b/gis;
 /** `rollback to SAVEPOINT` does not end the transaction. */
 const CONTROL = /(?:^|;)\s*(begin|commit|end|rollback(?!(\s+transaction)?\s+to(?![\w$])))\b/i;
 /**
- * Pragmas that the guard relies on, where a change would outlast the callback. A missing name
+ * Pragmas that the guard relies on, where a change would outlive the callback. A missing name
  * matches too, because quoted names are stripped and could be any of these.
  */
 const SETTING =
@@ -66,7 +66,7 @@ export class Handle<D extends object> {
 function checkCall(method: PropertyKey, sql: unknown): void {
   if (!METHODS.includes(method)) {
     throw invalidArgument(
-      `tx.${String(method)} isn't allowed inside a callback. Use prepare or exec, and configure the connection in the function that opens it.`,
+      `tx.${String(method)} isn't allowed here. Use prepare or exec, and configure the connection in the function that opens it.`,
     );
   }
   if (typeof sql !== 'string') return;
@@ -76,7 +76,7 @@ function checkCall(method: PropertyKey, sql: unknown): void {
   const setting = SETTING.exec(code);
   if (setting) {
     throw invalidArgument(
-      `Setting ${setting[2] ? `the ${setting[2]} pragma` : 'a pragma with a quoted name'} isn't allowed inside a callback, because Holdfast relies on its connection's settings.`,
+      `Setting ${setting[2] ? `the ${setting[2]} pragma` : 'a pragma with a quoted name'} isn't allowed here, because Holdfast relies on its connection's settings.`,
     );
   }
 }

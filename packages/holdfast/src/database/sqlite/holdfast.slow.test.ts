@@ -1,4 +1,7 @@
-/** What reaches the disk. The cases for both clients are in test/support/stores/sqlite-cases.ts. */
+/**
+ * Tests durability on SQLite. The cases shared by both clients are in
+ * test/support/stores/sqlite-cases.ts.
+ */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -75,7 +78,7 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     expect(opened).toMatchObject([{ open: false }, { open: false }]);
   });
 
-  test('a database in memory needs no journal on the disk', async () => {
+  test("an in-memory database doesn't need a journal on disk", async () => {
     await using holdfast = await createHoldfast(() => connect(':memory:'));
     expect([
       await holdfast.withIdempotencyKey('a', () => 1),

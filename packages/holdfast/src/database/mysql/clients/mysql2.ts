@@ -90,7 +90,7 @@ export function mysql2Driver({
 }
 
 async function connect(config: object, signal: AbortSignal): Promise<Query> {
-  const mysql = await importPeer<Foreign>('mysql2', 'Opening a connection outside the pool');
+  const mysql = await importPeer<Foreign>('mysql2', 'connecting outside the pool');
   signal.throwIfAborted();
   // The query rejects with the same error.
   const connection = new mysql.Connection({ config }).on('error', () => {});

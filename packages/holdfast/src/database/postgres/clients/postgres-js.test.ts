@@ -1,4 +1,7 @@
-/** The guard opens connections of its own with `pg`. They must be as secure as those of the application. */
+/**
+ * The guard opens its own connections with `pg`. These tests check that they're as secure as the
+ * application's.
+ */
 import postgres from 'postgres';
 import { expect, it } from 'vitest';
 import { postgresJsDriver } from './postgres-js.ts';

@@ -1,4 +1,4 @@
-/** A client that the guard cannot rely on is refused when the guard opens. */
+/** Tests that unreliable clients are rejected at startup. */
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { openPool } from '../../../../../../test/support/orms/database.ts';
@@ -27,15 +27,15 @@ describe.skipIf(!hasPostgres)('a faulty client', () => {
   const { servers } = usePostgres();
 
   it.each<[string, (text: string, send: Send) => Promise<unknown>]>([
-    ['do not share a transaction', (text, send) => send(text.replace(/^begin; (?=select)/, ''))],
-    ['does not commit and roll back', (text, send) => send(text.replace(/^commit/, 'rollback'))],
-    ['does not commit and roll back', (text, send) => send(text.replace(/^rollback/, 'commit'))],
     [
-      'does not report',
-      (text, send) => send(text).catch(() => Promise.reject(new TypeError('no'))),
+      "don't run in the same transaction",
+      (text, send) => send(text.replace(/^begin; (?=select)/, '')),
     ],
+    ["doesn't commit and roll back", (text, send) => send(text.replace(/^commit/, 'rollback'))],
+    ["doesn't commit and roll back", (text, send) => send(text.replace(/^rollback/, 'commit'))],
+    ["doesn't report", (text, send) => send(text).catch(() => Promise.reject(new TypeError('no')))],
     [
-      'does not report',
+      "doesn't report",
       (text, send) =>
         send(text).catch((error) => Promise.reject(Object.assign(error, { detail: undefined }))),
     ],

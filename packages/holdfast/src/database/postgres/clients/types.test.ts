@@ -1,4 +1,7 @@
-/** The compiler checks this file. `prove orms` does the same for Prisma, whose types have to be generated. */
+/**
+ * Type tests, which are checked by the compiler. Prisma's types have to be generated, so
+ * `prove orms` covers those.
+ */
 import type { NodePgDatabase } from 'drizzle-orm/node-postgres';
 import type { PostgresJsDatabase } from 'drizzle-orm/postgres-js';
 import type { Knex } from 'knex';
@@ -13,7 +16,7 @@ type OfDrizzle<D extends NodePgDatabase<Tables> | PostgresJsDatabase<Tables>> = 
   Parameters<D['transaction']>[0]
 >[0];
 
-it("the work gets the client's own type of transaction", () => {
+it("the callback gets the client's own transaction type", () => {
   expectTypeOf<TransactionOf<pg.Pool>>().toEqualTypeOf<pg.PoolClient>();
   expectTypeOf<TransactionOf<postgres.Sql>>().toEqualTypeOf<postgres.TransactionSql>();
   expectTypeOf<TransactionOf<Kysely<Tables>>>().toEqualTypeOf<Transaction<Tables>>();

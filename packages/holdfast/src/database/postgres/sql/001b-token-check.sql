@@ -253,7 +253,7 @@ end
 $body$;
 
 -- Checks a new mark against the floor (the highest token among all pruned marks), because this
--- lock's earlier mark may have been pruned. Raises the mark to at least the floor, and returns its
+-- lock's earlier mark may have been pruned. Advances the mark to at least the floor, and returns its
 -- row's ctid.
 create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
