@@ -239,7 +239,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     // The browser would log the rejected request as an error.
     page.removeAllListeners('console');
     await click('button', 'Confirm');
-    await page.getByText('the job changed after this page loaded it').waitFor();
+    await page.getByText('The job changed after this page loaded it').waitFor();
     expect(await emails.get('a')).toMatchObject({ state: 'failed', attempts: 2 });
   });
 
@@ -258,7 +258,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
       .schedule('news', '0 2 1 * *', (tx) => emails.enqueue(undefined, { tx }))
       .triggerAndWait({ extra: true });
     await visit('schedules/news');
-    await page.getByText('items: 1 failed').waitFor();
+    await page.getByText('jobs: 1 failed').waitFor();
     await click('button', 'Resume the last run');
     await page.getByText(/not all of its failed jobs were retried.*atMostOnce/).waitFor();
 

@@ -82,9 +82,9 @@ test('the example of docs/guides/schedules.md catches up on a run, and `holdfast
   });
   for (const verb of ['run', 'history', 'pause'])
     await expect(cron(verb, 'billing')).rejects.toThrow(/only record their last run/);
-  expect(await cron('rm', 'billing')).toMatch(/^billing is removed/);
-  await expect(cron('rm', 'billing')).rejects.toThrow(/there is no schedule "billing"/);
-  await expect(cron('ls', 'billing')).rejects.toThrow(/too many arguments/);
+  expect(await cron('rm', 'billing')).toMatch(/^Removed billing/);
+  await expect(cron('rm', 'billing')).rejects.toThrow(/There's no schedule "billing"/);
+  await expect(cron('ls', 'billing')).rejects.toThrow(/Too many arguments/);
 });
 
 /** Starts `holdfast cron` with schedules. It works in the directory, and runs until it is stopped. */
@@ -95,7 +95,7 @@ async function startCron(...args: string[]): Promise<ChildProcess> {
   });
   programs.push(program);
   expect(String(await once(program.stderr!, 'data'))).toMatch(
-    /1 scheduled, next at 20\d\d-01-01T00:00:00/,
+    /1 scheduled, next run at 20\d\d-01-01T00:00:00/,
   );
   return program;
 }
@@ -139,11 +139,11 @@ test.each([
     ['0 25 * * *', '--', 'true'],
     /"0 25 \* \* \*" is not a valid cron expression: Invalid value for hour/,
   ],
-  [['0', '3', '*', '*', '*', '--', 'true'], /write the expression in quotes/],
-  [['0 3 * * *', '--', './job.sh --all'], /was not found: write the program and its arguments sep/],
+  [['0', '3', '*', '*', '*', '--', 'true'], /Put the expression in quotes/],
+  [['0 3 * * *', '--', './job.sh --all'], /was not found\. Pass the program and its arguments sep/],
   [['--file', 'package.json'], /"name" needs "cron" \(a string\) and "command"/],
-  [['--file', 'no-file', '--name', 'a'], /--name does not apply to --file/],
-  [['--file', 'no-file'], /no-file: ENOENT.*Expected, for example/],
+  [['--file', 'no-file', '--name', 'a'], /--name can't be combined with --file/],
+  [['--file', 'no-file'], /no-file: ENOENT.*A valid file looks like/],
 ])('`holdfast cron %j` says what is wrong', async (args, message) => {
   const failed = command.run(args);
   await expect(failed).rejects.toMatchObject({

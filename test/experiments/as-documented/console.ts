@@ -51,7 +51,7 @@ const VIEWS = {
   server: '.rows .row',
 };
 const AFTER_KILL = {
-  'failed-job': /5 jobs of "invoice" have failed/,
+  'failed-job': /5 "invoice" jobs have failed/,
   'effect-in-doubt': /the effect "charge.2026-12.customer-/,
 };
 const RECEIPT = 'receipt-7731';
@@ -216,9 +216,9 @@ async function inspectIncident(trial: Trial): Promise<void> {
     ['overview', [], 'Retry all'],
     ['effect', ['Resolve the effect'], 'It went through'],
     ['effects', ['Effects'], 'Idempotency key'],
-    ['schedules', ['Schedules'], 'items: 5 failed, 1 in-doubt'],
-    ['runs', [/^billing/], /^items: 5 failed/],
-    ['items', [/items: 5 failed/], 'waiting for the effect'],
+    ['schedules', ['Schedules'], 'jobs: 5 failed, 1 in-doubt'],
+    ['runs', [/^billing/], /^jobs: 5 failed/],
+    ['items', [/jobs: 5 failed/], 'waiting for the effect'],
     ['jobs', ['Overview', /^invoice/, 'Next page', 'Cancel all failed'], 'First page'],
     ['job', ['First page', /has no address/, 'Cancel the job'], 'To undo the cancellation'],
   ] as const) {

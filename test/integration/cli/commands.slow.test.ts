@@ -126,7 +126,7 @@ describe('holdfast store backup, restore and verify', () => {
       code: 0,
       out: expect.stringMatching(/3 records, revision \d{14}/),
     });
-    expect((await start('store', 'verify', target).done).out).toContain('sound');
+    expect((await start('store', 'verify', target).done).out).toContain('intact');
     expect((await start('store', 'verify', join(directory, 'nothing')).done).code).toBe(69);
   });
 });
@@ -181,7 +181,7 @@ test('a tenant can be counted, exported, imported under another name, and delete
   const acme = await connectTo(urlOf('acme'), { waitTimeout: '2m', backend: patience });
   await acme.cell('config').compareAndSet(0, 'kept');
   await acme.close();
-  const copied = { code: 0, out: expect.stringContaining('copied') };
+  const copied = { code: 0, out: expect.stringContaining('Copied') };
   const refused = await start('store', 'copy', urlOf('acme'), data()).done;
   expect(refused).toMatchObject({ code: 64, out: expect.stringContaining('HOLDFAST_PASSWORD') });
   const nameOf = (tenant: string): string => urlOf(tenant).replace(`:${password}`, '');
@@ -286,7 +286,7 @@ describe('holdfast guard', () => {
     ).done;
     expect(missing).toMatchObject({
       code: 69,
-      out: expect.stringContaining('cannot open the device'),
+      out: expect.stringContaining("Couldn't open the device"),
     });
     guard.child.kill('SIGTERM');
     device.close();
@@ -311,7 +311,7 @@ describe('holdfast guard', () => {
     ]) {
       const marks = join(directory, `marks-${guarded[0]}`);
       const { done } = start('guard', ...guarded, '--marks', marks, '--listen', address);
-      const out = expect.stringContaining(`cannot listen on ${address}`);
+      const out = expect.stringContaining(`Couldn't listen on ${address}`);
       expect(await done).toMatchObject({ code: 69, out });
     }
   });
@@ -369,7 +369,7 @@ describe('holdfast guard', () => {
     await new Promise<void>((resolve) => device.listen(0, '127.0.0.1', resolve));
     const place = `tcp:127.0.0.1:${(device.address() as AddressInfo).port}`;
     const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
-    const out = expect.stringContaining(`the device at ${place} was closed`);
+    const out = expect.stringContaining(`The device at ${place} was closed`);
     expect(await guard.done).toMatchObject({ code: 69, out });
     device.close();
   });

@@ -210,14 +210,14 @@ test.for(Object.keys(STORES) as StoreName[])(
       const { code, out, said } = await run(line);
       expect([code, out + said]).toEqual([
         EXIT.unavailable,
-        expect.stringContaining('no guard has used'),
+        expect.stringContaining('No guard has used'),
       ]);
     }
     const holdfast = await openHoldfast();
     const { charges, fix } = await failBilling(holdfast);
     const doctor = await expectFindings(holdfast, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
-      ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
+      ['doctor', /2 "invoice" jobs have failed.*"billing".*no paper/],
       ['jobs', /invoice +bob +in-doubt .*waiting for the effect "charge.bob"/],
       ['effects', /charge.bob +in-doubt[\s\S]*ask the provider.*in case the key was never sent/],
       ['cron ls', /billing .*2 failed, 1 in-doubt/],
@@ -295,7 +295,9 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(readdirSync(home)).toEqual([]);
     await (await connect(join(home, 'holdfast'))).close();
     expect((await holdfast('doctor')).out).not.toContain(home);
-    expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
+    expect(await holdfast('lock who seats')).toEqual(
+      failed(EXIT.unavailable, "doesn't store locks"),
+    );
     expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
 
     await db.locks.acquire('seats');
@@ -317,7 +319,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       NO_RETRIES,
     );
     await expect(billing.triggerAndWait({ extra: true })).rejects.toThrow();
-    expect(await expectFindings(holdfast, ['failed-job'])).toContain('the run "billing"');
+    expect(await expectFindings(holdfast, ['failed-job'])).toContain('the "billing" run');
     expect((await run('cron ls')).out).toContain('latest: failed');
     await run('cron run billing');
     await reach(holdfast, 'billing', { failed: 1 });
@@ -357,10 +359,12 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
         .triggerAndWait({ extra: true }),
     ).rejects.toThrow();
     const { id } = (await holdfast.jobs.list()).items[0]!;
-    expect((await run('jobs retry mail --failed')).out).toMatch(/Made 0 .*atMostOnce/);
-    expect(await run('jobs retry mail --failed --force')).toEqual(failed(EXIT.usage, 'one job'));
+    expect((await run('jobs retry mail --failed')).out).toMatch(/Retrying 0 .*atMostOnce/);
+    expect(await run('jobs retry mail --failed --force')).toEqual(
+      failed(EXIT.usage, 'a single job'),
+    );
     expect(await run('cron run mail')).toEqual(
-      failed(EXIT.unavailable, `retry the job "mail" "${id}"`),
+      failed(EXIT.unavailable, `retry the "mail" job "${id}"`),
     );
     expect(await run(`jobs retry mail ${id}`)).toEqual(failed(EXIT.unavailable, '--force'));
     expect(
@@ -422,7 +426,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
     await reach(holdfast, 'import', { running: 1 });
     // Without a lock, no wait can become a long one.
-    expect(await expectFindings(holdfast, [])).toContain('keeps none');
+    expect(await expectFindings(holdfast, [])).toContain("doesn't store locks");
     end.resolve();
     await Promise.all(runs);
     expect(log).not.toHaveBeenCalled();
@@ -528,7 +532,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
     await run('cron run billing');
     await reach(holdfast, 'billing', {});
-    expect((await run('cron ls')).out).toContain('completed; items: 1 delayed');
+    expect((await run('cron ls')).out).toContain('completed; jobs: 1 delayed');
     expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
   });
 
@@ -695,14 +699,14 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(() => scrape(holdfast, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
     await other.close();
     await poll(() => scrape(holdfast, other)).toMatch(/"unread"} 1.*"effect-in-doubt"} 1/s);
-    expect(() => scrape({} as never)).toThrow('database guard');
+    expect(() => scrape({} as never)).toThrow('createHoldfast');
   });
 });
 
 test('a wrong database is a fault, is reported without its password, and is not created', async () => {
   const folder = temporaryDirectory();
   expect(await holdfast(`jobs --database sqlite:${folder}/a.db`)).toEqual(
-    failed(EXIT.unavailable, 'no such file'),
+    failed(EXIT.unavailable, "file doesn't exist"),
   );
   expect(await holdfast(`jobs --url ${folder}/locks`)).toEqual(failed(EXIT.usage, '--database'));
   expect(await holdfast('jobs --database redis://a')).toEqual(failed(EXIT.usage, 'sqlite:PATH'));
@@ -713,7 +717,7 @@ test('a wrong database is a fault, is reported without its password, and is not 
     `mongodb://a:${SECRET}@/a`,
   ]) {
     const { out } = await holdfast(`doctor --url ${folder}/locks --database ${url}`);
-    expect(out).toMatch(/fault +jobs +jobs and effects cannot be read/);
+    expect(out).toMatch(/fault +jobs +jobs and effects couldn't be read/);
     expect(out).not.toContain(SECRET);
   }
   expect(readdirSync(folder)).toEqual([]);

@@ -72,14 +72,14 @@ test('verify of a file names the command for proofs', async () => {
 });
 
 test.each([
-  ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
-  ["missing required argument 'backend-id'", adopt, ['./no-store']],
-  ['is not a backend ID', adopt, ['./no-store', 'two words']],
-  ['is not a backend ID', adopt, ['./no-store', 'x'.repeat(65)]],
-  ['too many arguments', adopt, ['./no-store', NAME, 'more']],
-  ["missing required argument 'to'", copy, ['./no-store']],
-  ['too many arguments', copy, ['./no-store', './no-other', 'more']],
-  ["missing required argument 'directory'", restore, ['./no-file']],
+  ["'1.5' is invalid. Expected a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
+  ["Missing required argument 'backend-id'", adopt, ['./no-store']],
+  ['is not a valid backend ID', adopt, ['./no-store', 'two words']],
+  ['is not a valid backend ID', adopt, ['./no-store', 'x'.repeat(65)]],
+  ['Too many arguments', adopt, ['./no-store', NAME, 'more']],
+  ["Missing required argument 'to'", copy, ['./no-store']],
+  ['Too many arguments', copy, ['./no-store', './no-other', 'more']],
+  ["Missing required argument 'directory'", restore, ['./no-file']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));
 });

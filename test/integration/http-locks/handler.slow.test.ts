@@ -114,7 +114,7 @@ test('only a program with the secret gets a lock', async () => {
 
 test('the command needs a secret beyond loopback', async () => {
   await expect(command.run(['memory:', '--listen', '0.0.0.0:0'])).rejects.toThrow(
-    'set HOLDFAST_API_SECRET',
+    'Set HOLDFAST_API_SECRET',
   );
 });
 

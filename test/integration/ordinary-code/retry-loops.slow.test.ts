@@ -40,7 +40,7 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
     });
     await context
       .expect(jobs.enqueueAndWait(undefined, { id: 'a', ...PATIENTLY }))
-      .rejects.toThrow('has failed');
+      .rejects.toThrow('failed. To resume it');
     context.expect(runs).toBe(1);
   });
 

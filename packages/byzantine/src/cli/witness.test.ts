@@ -4,11 +4,11 @@ import { EXIT } from '../../../holdfast/src/cli/exit-codes.ts';
 import { command } from './witness.ts';
 
 test.each([
-  ['trial a b', 'too many arguments'],
-  ['run a', "required option '--policy <file>'"],
+  ['trial a b', 'Too many arguments'],
+  ['run a', "Required option '--policy <file>'"],
   ['run a b --policy c --share d', '--share once for each directory'],
-  ['deal a', "required option '--save <dir>'"],
-  ['deal a b --save c', 'too many arguments'],
+  ['deal a', "Required option '--save <dir>'"],
+  ['deal a b --save c', 'Too many arguments'],
 ])('holdfast witness %s is rejected with "%s"', async (line, text) => {
   expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
 });

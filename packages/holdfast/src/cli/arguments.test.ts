@@ -1,4 +1,4 @@
-/** Arguments that would have no effect are refused, because the command would do something else than was meant. */
+/** Arguments that would be ignored are rejected, because the command wouldn't do what the user meant. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,43 +16,45 @@ test.each([
   ['--server', signingKeys, ['--server', 'etcd://127.0.0.1:1']],
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
-])('%s of another verb is refused', async (option, command, args) => {
-  await expect(command.run(args)).rejects.toThrow(`unknown option '${option}'`);
+])('%s of another verb is rejected', async (option, command, args) => {
+  await expect(command.run(args)).rejects.toThrow(`Unknown option '${option}'`);
 });
 
 test.each([
   ['backup', ['./no-store', './no-file']],
   ['restore', ['./no-file', './no-store', './no-other']],
   ['verify', ['./no-store', './no-other']],
-])('%s refuses more names than it uses', async (name, args) => {
+])('%s rejects extra arguments', async (name, args) => {
   await expect(runProgram(['store', name, ...args])).rejects.toThrow(
-    `too many arguments for '${name}'`,
+    `Too many arguments for '${name}'`,
   );
 });
 
 test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
-  'the route %s is refused, because it would match no request',
+  'the route %s is rejected, because it would match no request',
   async (path) => {
     const marks = mkdtempSync(join(tmpdir(), 'holdfast-marks-'));
     onTestFinished(() => rmSync(marks, { recursive: true }));
     const args = ['http', '--upstream', 'http://127.0.0.1:1', '--marks', marks];
-    await expect(guard.run([...args, '--route', `PUT ${path} orders`])).rejects.toThrow('match no');
+    await expect(guard.run([...args, '--route', `PUT ${path} orders`])).rejects.toThrow(
+      'would never match',
+    );
   },
 );
 
-test.each([[signingKeys], [guard]])('an unknown verb is refused', async (command) => {
+test.each([[signingKeys], [guard]])('an unknown verb is rejected', async (command) => {
   await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
 test.each([
-  ['unknown command', completion, 'toString'],
-  ['too many arguments', completion, 'bash zsh'],
-  ['too many arguments', cron, 'ls billing'],
-  ["missing required argument 'name'", cron, 'pause'],
-  ['write --url after "pause"', cron, '--url ./other pause a'],
-  ['too many arguments', cron, 'pause a b'],
-  ["missing required argument 'name'", cron, 'history'],
-  ['takes a whole number from 1', cron, 'history billing --limit 0'],
+  ['Unknown command', completion, 'toString'],
+  ['Too many arguments', completion, 'bash zsh'],
+  ['Too many arguments', cron, 'ls billing'],
+  ["Missing required argument 'name'", cron, 'pause'],
+  ['Put --url after "pause"', cron, '--url ./other pause a'],
+  ['Too many arguments', cron, 'pause a b'],
+  ["Missing required argument 'name'", cron, 'history'],
+  ['Expected a whole number of at least 1', cron, 'history billing --limit 0'],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
   expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
 });
@@ -62,26 +64,28 @@ test('an address has a port up to 65535, and may have a host', () => {
   expect(hostAndPort('listen', ':80')).toStrictEqual({ port: 80 });
   expect(hostAndPort('listen', '[::1]:80')).toEqual({ host: '::1', port: 80 });
   for (const wrong of ['65536', 'host', '::1:80']) {
-    expect(() => hostAndPort('listen', wrong)).toThrow(`--listen takes HOST:PORT, not ${wrong}`);
+    expect(() => hostAndPort('listen', wrong)).toThrow(
+      `--listen must be HOST:PORT, got "${wrong}"`,
+    );
   }
 });
 
 test.each([
   ['rnu', 'Did you mean run?'],
-  ['run a --wiat-timeout 5s -- true', '(Did you mean --wait-timeout?): see holdfast run --help'],
-  ['who a', 'write holdfast lock who'],
-  ['help backup', 'write holdfast store backup'],
+  ['run a --wiat-timeout 5s -- true', '(Did you mean --wait-timeout?). See holdfast run --help'],
+  ['who a', 'Did you mean holdfast lock who?'],
+  ['help backup', 'Did you mean holdfast store backup?'],
   ['verify', 'holdfast store verify or holdfast witness verify'],
   ['serve', 'Did you mean server?'],
-  ['lock ls', 'write holdfast ls'],
-  ['lock nightly -- true', 'write holdfast run LOCK -- COMMAND'],
-  ['lock who -- a b', 'see holdfast lock who --help'],
+  ['lock ls', 'use holdfast ls'],
+  ['lock nightly -- true', 'use holdfast run LOCK -- COMMAND'],
+  ['lock who -- a b', 'See holdfast lock who --help'],
   ['server user grnat', 'Did you mean grant?'],
-  ['run a ls --try', 'too many arguments'],
-  ['run a b -- true', 'too many arguments'],
-  ['run a', 'name the command after "--"'],
+  ['run a ls --try', 'Too many arguments'],
+  ['run a b -- true', 'Too many arguments'],
+  ['run a', 'Missing the command. Put it after "--"'],
   ['cron nonsense -- true --help', 'nonsense'],
-])('holdfast %s is refused with "%s"', async (line, text) => {
+])('holdfast %s is rejected with "%s"', async (line, text) => {
   const args = line.split(' ');
   expect(await runCommand({ run: runProgram }, args)).toEqual(failed(EXIT.usage, text));
 });

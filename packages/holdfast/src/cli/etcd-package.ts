@@ -42,7 +42,7 @@ interface ServerStores {
 export async function loadServerStores(): Promise<ServerStores> {
   const { commandLine } = await importPeer<{ commandLine: EtcdCommandLine }>(
     '@holdfast/etcd',
-    "Managing a server's store",
+    "managing a server's store",
   );
   return await commandLine.loadStores();
 }

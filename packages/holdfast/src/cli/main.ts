@@ -16,7 +16,7 @@ async function main(args: readonly string[]): Promise<number> {
   // A pending request isn't enough to keep the process alive.
   refProcess();
   try {
-    // The supervisor is internal and takes no arguments, so we skip the parser to start it faster.
+    // The supervisor is internal and has no arguments, so we skip the parser to start it faster.
     if (args[0] === 'supervise') return await (await import('./run/supervisor.ts')).supervise();
     const { runProgram } = await import('./program.ts');
     return await runProgram(args);

@@ -13,6 +13,6 @@ test('serves /metrics and nothing else, and reports an address that is in use', 
   expect((await fetch(`http://${address}/other`)).status).toBe(404);
   await expect(listenAt(metricsServer(metrics), address)).rejects.toMatchObject({
     code: 'unavailable',
-    message: expect.stringContaining(`cannot listen on ${address}`),
+    message: expect.stringContaining(`Couldn't listen on ${address}`),
   });
 }, 10_000);

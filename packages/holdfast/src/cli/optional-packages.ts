@@ -18,7 +18,7 @@ export async function loadCommand<Package extends keyof CommandNames>(
   from: Package,
   name: CommandNames[Package],
 ): Promise<{ readonly command: Command }> {
-  return await importPeer<{ commandLine: CommandLine<Package> }>(from, 'This command').then(
+  return await importPeer<{ commandLine: CommandLine<Package> }>(from, 'this command').then(
     ({ commandLine }) => commandLine.commands[name](),
     (error: unknown) => ({
       command: new Command(name)

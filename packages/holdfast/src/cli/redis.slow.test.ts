@@ -1,4 +1,4 @@
-/** The commands on a real Redis that has no `CONFIG`, like a managed one. */
+/** Runs the commands against a real Redis server with `CONFIG` disabled, as on managed services. */
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { failed, type Output, printed, runCommand } from '../../../../test/support/commands.ts';
@@ -58,7 +58,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     await out('lock', 'release', await out('lock', 'take', 'a', '--try'));
     expect(await run('ls')).toEqual({
       ...printed(),
-      said: expect.stringContaining('is held in redis://'),
+      said: expect.stringContaining('are held in redis://'),
     });
   });
 
@@ -109,10 +109,10 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     const before = Number(
       await out('lock', 'token', await out('lock', 'take', 'a', '--url', first)),
     );
-    const [query] = /\?backendId=\w+$/.exec(await out('store', 'copy', first, url))!;
+    const [query] = /\?backendId=\w+/.exec(await out('store', 'copy', first, url))!;
     expect((await run('ls')).said).toContain(query);
     expect(Number(await out('lock', 'token', 'a', '--url', url + query))).toBeGreaterThan(before);
-    expect(await out('store', 'copy', url + query, last)).toBe('copied 1 records and 1 holders');
+    expect(await out('store', 'copy', url + query, last)).toBe('Copied 1 records and 1 holders.');
     expect(await out('kv', 'get', 'k', '--url', last)).toBe('v');
   });
 

@@ -43,12 +43,12 @@ test('advice ends with something to use', async () => {
 
 test.each([
   [['run', 'printr'], 'Unknown scenario "printr". Choose one of: headsets'],
-  [['run'], "missing required argument 'scenario'"],
-  [['advise', '--members', '10001'], 'takes a whole number from 2 to 10000'],
-  [['advise', '--faults', 'crash,fire'], 'takes crash, pause'],
+  [['run'], "Missing required argument 'scenario'"],
+  [['advise', '--members', '10001'], 'Expected a whole number from 2 to 10000'],
+  [['advise', '--faults', 'crash,fire'], 'one of: crash, pause'],
   [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
-  [['advise', '--delay', '0s'], '--delay must be above 0'],
-  [['advise', '--medium', 'smoke'], 'takes links, radio, antenna'],
+  [['advise', '--delay', '0s'], '--delay must be greater than 0'],
+  [['advise', '--medium', 'smoke'], 'one of: links, radio, antenna'],
 ])('holdfast simulator %j is refused', async (args, message) => {
   await expect(async () => command.run(args)).rejects.toThrow(message);
 });

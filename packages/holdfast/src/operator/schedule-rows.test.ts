@@ -19,7 +19,7 @@ it.each([
   [{ isLate: true, isPaused: true }, { state: 'paused' }],
   [
     { earlierItems: { failed: 2 } },
-    { latest: 'items of earlier runs: 2 failed', hasFailures: true },
+    { latest: 'jobs from earlier runs: 2 failed', hasFailures: true },
   ],
 ])('a schedule with %j is shown as %j', (report, row) => {
   expect(fromDatabaseSchedule({ ...NEW, ...report })).toMatchObject(row);

@@ -1,4 +1,4 @@
-/** Runs `holdfast server user`, `role` and `tenant` against a Holdfast server and a real etcd. */
+/** Runs `holdfast server user`, `role`, and `tenant` against a Holdfast server and real etcd. */
 import { spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';
@@ -84,7 +84,9 @@ test.skipIf(!installed('etcd'))('users and roles of etcd are managed', async () 
   const etcd = await startEtcd();
   try {
     const place = new URL(etcd.url).host;
-    expect((await holdfast(place, 'server tenant ls')).said).toContain('etcd has no tenants');
+    expect((await holdfast(place, 'server tenant ls')).said).toContain(
+      "etcd doesn't support tenants",
+    );
     await manageUsers(place, ETCD_RIGHTS);
   } finally {
     await etcd.stop();
@@ -140,17 +142,17 @@ test('a second tenant is added, and a tenant shows only its own users', async ()
 });
 
 test.each([
-  ["missing required argument 'role'", user, ['grant', 'ann']],
-  ['too many arguments', user, ['rm', 'ann', 'bob']],
-  ['the role is empty', role, ['add', '']],
+  ["Missing required argument 'role'", user, ['grant', 'ann']],
+  ['Too many arguments', user, ['rm', 'ann', 'bob']],
+  ['The role is empty', role, ['add', '']],
   ['one of read, write, readwrite, not "all"', role, ['grant', 'orders', 'all', 'a']],
-  ['has no slash', tenant, ['add', 'a/b']],
+  ["can't contain a slash", tenant, ['add', 'a/b']],
 ])('wrong arguments get the message "%s"', async (text, command, args) => {
   const { run } = await serveMemory();
   expect(await run(command, ...args)).toEqual(failed(EXIT.usage, text));
 });
 
 test('a directory has no users', async () => {
-  const refused = failed(EXIT.unavailable, 'only a server has users');
+  const refused = failed(EXIT.unavailable, 'Only etcd and Holdfast servers have users');
   expect(await runCommand(user, ['ls', '--url', './locks'])).toEqual(refused);
 });

@@ -58,7 +58,7 @@ async function onTerminal(command: readonly string[], until: RegExp): Promise<st
 describe('holdfast server run', () => {
   test.each([
     ['off', '--insecure'],
-    ['maybe', 'the setting for --insecure is true or false, not maybe'],
+    ['maybe', 'The environment variable for --insecure must be true or false, but got maybe.'],
   ])('HOLDFAST_INSECURE=%s does not open the server to other machines', async (value, message) => {
     vi.stubEnv('HOLDFAST_INSECURE', value);
     // An address for documentation, on which no server can listen.
@@ -224,11 +224,11 @@ describe('holdfast server run', () => {
   });
 
   test.each([
-    ['memory:', '5', 'a number with its unit'],
-    ['memory:', 'soon', 'a number with its unit'],
+    ['memory:', '5', 'a number with a unit'],
+    ['memory:', 'soon', 'a number with a unit'],
     ['memory:', '0s', 'at least 100ms'],
     ['memory:', '1ms', 'at least 100ms'],
-    ['etcd://127.0.0.1:1', '5s', 'set it at the store that --store names'],
+    ['etcd://127.0.0.1:1', '5s', 'Configure this setting in etcd instead'],
   ])('with --store %s, rejects --progress-interval %s', async (store, value, advice) => {
     const run = holdfast(
       'server',
@@ -264,8 +264,8 @@ describe('holdfast server run', () => {
 
   test.each([
     [['--store', 'etcd://127.0.0.1:1', '--quota-bytes', '5'], '--quota-bytes cannot be set here'],
-    [['--store', 'memory:', '--request-bytes', '0'], "'0' is invalid. It takes a whole number"],
-    [['--store', 'memory:', '--retain-revisions', 'all'], "'all' is invalid. It takes a whole"],
+    [['--store', 'memory:', '--request-bytes', '0'], "'0' is invalid. Expected a whole number"],
+    [['--store', 'memory:', '--retain-revisions', 'all'], "'all' is invalid. Expected a whole"],
   ])('refuses %j', async (options, words) => {
     const run = holdfast('server', 'run', '--listen', '0', ...options);
     expect(await run.ended).toBe(64);

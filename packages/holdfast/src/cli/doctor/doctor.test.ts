@@ -1,4 +1,4 @@
-/** Runs the checks of `holdfast doctor` on healthy and on broken installations. */
+/** Runs `holdfast doctor` against healthy and broken installations. */
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -86,7 +86,7 @@ test('clocks, disks and file systems get advice when they are unsuitable', () =>
   expect(checkDisk('/x', 2 ** 20).state).toBe('warning');
   expect(checkFileSystem('/x', 0x6969)).toMatchObject({
     state: 'fault',
-    text: '/x is on NFS, which several machines can use',
+    text: '/x is on NFS, which can be shared between machines',
   });
   expect(checkFileSystem('/x', 0xef53).state).toBe('ok');
 });
@@ -110,7 +110,7 @@ test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognize
 });
 
 test.skipIf(!installed(...postgresCommands))(
-  'a connection that breaks during the checks fails them, but does not end the process',
+  'a connection that breaks during the checks fails them without crashing the process',
   async () => {
     const server = await startPostgres();
     try {
@@ -136,13 +136,13 @@ test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
     (serverMs) => checkClock({ ...clock, serverMs }).state,
   );
   expect(states).toEqual(['warning', 'ok', 'ok', 'warning']);
-  expect(checkDisk('/x', 2 ** 30)).toMatchObject({ state: 'ok', text: '1.0 GiB are free at /x' });
+  expect(checkDisk('/x', 2 ** 30)).toMatchObject({ state: 'ok', text: '1.0 GiB free at /x' });
   expect(checkDisk('/x', 2 ** 30 - 1).state).toBe('warning');
 });
 
 test('without --json the advice follows the table', async () => {
   const { out } = await runCommand(command, ['--url', join(home, 'missing')]);
-  expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: no lock can be .*\n$/);
+  expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: Locks can't be .*\n$/);
 });
 
 test('a healthy server has no fault', async () => {

@@ -34,10 +34,10 @@ export async function checkRedis(url: string, risks = ''): Promise<Finding[]> {
     : findings;
 }
 
-/** A warning of the backend has its remedy after a colon. */
+/** A backend warning's first sentence states the problem, and the rest is advice. */
 function toFinding(check: string, risk: string): Finding {
-  const [text = '', advice = ''] = risk.split(': ');
-  return warning(check, text, advice);
+  const [text = '', ...advice] = risk.split('. ');
+  return warning(check, text, advice.join('. '));
 }
 
 async function checkServer(link: Link, settings: Settings): Promise<Finding[]> {

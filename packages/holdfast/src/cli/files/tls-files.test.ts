@@ -1,4 +1,4 @@
-/** Tests that options for certificates are not ignored. `packages/etcd/test/security/tls.slow.test.ts` has the tests with certificates. */
+/** Checks that TLS options are never ignored. For real certificates, see `packages/etcd/test/security/tls.slow.test.ts`. */
 
 import { expect, test } from 'vitest';
 import { type CertificateFiles, tlsFrom } from './tls-files.ts';
@@ -12,7 +12,7 @@ test.each<[CertificateFiles, string]>([
   [{ ...PAIR, clientCrl: 'list.pem' }, '--client-crl has no effect without --client-ca'],
   [{ ...PAIR, certificateUsers: true }, '--certificate-users has no effect without --client-ca'],
   // As from a shell variable that is not set.
-  [{ cert: '', key: '' }, 'cannot read'],
+  [{ cert: '', key: '' }, "Couldn't read"],
 ])('%j is refused', (files, words) => {
   expect(() => tlsFrom(files)).toThrow(words);
 });
@@ -22,6 +22,6 @@ test('an empty file of authorities is refused', () => {
   expect(() => tlsFrom(files)).toThrow('contains no certificate');
 });
 
-test('options that are off need no others', () => {
+test("disabled options don't require other options", () => {
   expect(tlsFrom({ certificateUsers: false, cert: undefined })).toBeUndefined();
 });

@@ -20,7 +20,7 @@ export const command = new Command('migrate')
   holdfast migrate --env DIRECT_URL -- npx drizzle-kit migrate
 
 Your tool must read the database URL from an environment variable, because Holdfast points that variable at a local proxy. If
-this process freezes and another one takes over, the tool's connections are terminated and new ones are rejected. The command
+this process freezes and another replica takes over, the tool's connections are terminated and new ones are rejected. The command
 exits with the tool's exit code.
 
 This command is for your own migrations. To install Holdfast's schemas, see holdfast sql.`)

@@ -30,7 +30,7 @@ test('the keys of a server are kept after a restart, rotate on demand, and can b
   expect(await readSigningKeyId(port)).toBe(before);
   const { out } = await runCommand(command, rotate);
   const after = await readSigningKeyId(port);
-  expect(out).toContain(`${after} signs from now on`);
+  expect(out).toContain(`Now signing with ${after}`);
   expect(after).not.toBe(before);
   expect(await readPublished()).toContain(before);
   await runCommand(command, [...rotate, '--discard']);

@@ -1,4 +1,4 @@
-/** Runs the commands for keys, as processes and in the process of the test. */
+/** Runs the `kv` commands, both as child processes and in-process. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs';
@@ -52,7 +52,7 @@ test.skipIf(!existsSync('/dev/full')).each([
   ['store', 'advance', []],
   ['lock', 'take', ['full']],
 ])(
-  '%s %s fails, and keeps no lock, if its output cannot be written',
+  '%s %s fails without leaving a lock behind if its output cannot be written',
   async (group, command, args) => {
     const full = openSync('/dev/full', 'w');
     const child = spawn(process.execPath, [MAIN, group, command, ...args, '--url', directory], {
@@ -60,7 +60,7 @@ test.skipIf(!existsSync('/dev/full')).each([
     });
     closeSync(full);
     const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
-    expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
+    expect([code, message]).toEqual([69, expect.stringContaining("Couldn't write the output")]);
     expect((await owner.inspect('full')).holder).toBeUndefined();
   },
 );
@@ -87,7 +87,7 @@ test('a value is printed as it was written, also from standard input', async () 
 });
 
 test('a missing key has its own exit code', async () => {
-  const missing = { code: 1, said: expect.stringContaining('there is no key "nothing"') };
+  const missing = { code: 1, said: expect.stringContaining(`Key "nothing" doesn't exist`) };
   expect(await holdfast(['kv', 'get', 'nothing'])).toMatchObject(missing);
   expect(await holdfast(['kv', 'del', 'nothing'])).toMatchObject({ code: 1 });
   expect(await holdfast(['kv', 'get', ''])).toMatchObject({ code: 64 });
@@ -125,7 +125,10 @@ test('advance raises the tokens above a given one', async () => {
 test('a cooldown begins once, until it is broken', async () => {
   const cooldown = ['lock', 'cooldown', 'reminders/42', '1h'];
   expect(await holdfast(cooldown)).toMatchObject({ code: 0, said: '' });
-  const refused = { code: EXIT.notAcquired, said: expect.stringContaining('may not happen again') };
+  const refused = {
+    code: EXIT.notAcquired,
+    said: expect.stringContaining('is still cooling down'),
+  };
   expect(await holdfast(cooldown)).toMatchObject(refused);
   expect(await said(...cooldown, '--json')).toBe('{"first":false}\n');
   await holdfast(['lock', 'break', 'reminders/42', '--reason', 'send it again']);
@@ -140,9 +143,9 @@ test('put reports its version, and del the number of deleted keys', async () => 
   expect(JSON.parse(out)).toEqual({
     version: JSON.parse((await run(get, 'ac', '--json')).out).version,
   });
-  expect(await run(del, 'a')).toEqual({ code: 0, out: '', said: 'holdfast: deleted 1 key\n' });
+  expect(await run(del, 'a')).toEqual({ code: 0, out: '', said: 'holdfast: Deleted 1 key.\n' });
   expect(await run(get, 'a', '--prefix')).toEqual(printed('ab\t1\nac\t2\n'));
-  expect((await run(del, 'a', '--prefix')).said).toBe('holdfast: deleted 2 keys\n');
+  expect((await run(del, 'a', '--prefix')).said).toBe('holdfast: Deleted 2 keys.\n');
 });
 
 test('get prints each of more than a thousand keys once', async () => {
@@ -186,10 +189,10 @@ test('watch --json prints a deletion without a value', async () => {
 });
 
 test.each([
-  ['too many arguments', put, ['a', 'two', 'words']],
-  ["missing required argument 'key'", put, []],
-  ['too many arguments', del, ['a', 'b']],
-  ['the key is empty', del, ['', '--prefix']],
+  ['Too many arguments', put, ['a', 'two', 'words']],
+  ["Missing required argument 'key'", put, []],
+  ['Too many arguments', del, ['a', 'b']],
+  ['The key is empty', del, ['', '--prefix']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, [...args, '--url', directory])).toEqual(
     failed(EXIT.usage, text),

@@ -1,4 +1,4 @@
-/** Checks the output and the exit codes of the commands that show, take and break locks by hand. */
+/** Checks the output and exit codes of the commands that show, take, and break locks manually. */
 import { hostname } from 'node:os';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import {
@@ -86,7 +86,7 @@ test('ls selects by prefix and sorts by name, and who needs the whole name', asy
   expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
   expect(await server.run(ls, 'nothing')).toEqual({
     ...printed(),
-    said: `holdfast: no such lock is held in ${server.url}\n`,
+    said: `holdfast: No matching locks are held in ${server.url}.\n`,
   });
   expect(await server.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
 });
@@ -121,7 +121,7 @@ test('break with a token ends only that holder', async () => {
   const [first, second] = [`${(await build.acquire()).token}`, `${(await build.acquire()).token}`];
   expect(await server.run(token, 'build')).toEqual(printed(`${first}\n${second}\n`));
   const args = ['build', '--reason', 'host lost', '--token'];
-  const missing = failed(EXIT.free, 'no holder with the token 999');
+  const missing = failed(EXIT.free, 'no holder with token 999');
   expect(await server.run(breakLock, ...args, '999')).toEqual(missing);
   expect(await json(breakLock, ...args, second)).toMatchObject([{ token: Number(second) }]);
   expect(await server.run(token, 'build')).toEqual(printed(`${first}\n`));
@@ -186,20 +186,24 @@ test('a command is refused only if it would wait for the lock that it runs under
 });
 
 test.each([
-  ["'0x10' is invalid. It takes a whole number from 1", run, ['a', '--permits=0x10', '--', 'true']],
-  ['use only one of', run, ['a', '--shared', '--exclusive', '--', 'true']],
-  ['use only one of', run, ['a', '--shared', '--permits=2', '--', 'true']],
-  ['use only one of', take, ['a', '--try', '--wait-timeout=1s']],
+  [
+    "'0x10' is invalid. Expected a whole number of at least 1",
+    run,
+    ['a', '--permits=0x10', '--', 'true'],
+  ],
+  ['Use only one of', run, ['a', '--shared', '--exclusive', '--', 'true']],
+  ['Use only one of', run, ['a', '--shared', '--permits=2', '--', 'true']],
+  ['Use only one of', take, ['a', '--try', '--wait-timeout=1s']],
   ['Add --owner', release, ['a']],
   ['leave out --owner', release, ['{"lock":"a","token":1,"holder":"ann"}', '--owner=bob']],
   ["isn't from holdfast lock take", release, ['{"lock":"a","token":1}']],
-  ["required option '--ttl <duration>'", renew, ['a', '--owner=ann']],
-  ['too many arguments', take, ['a', 'b']],
-  ['the lock is empty', who, ['']],
-  ['too many arguments', ls, ['a', 'b']],
-  ["required option '--reason <text>' not specified", breakLock, ['a']],
-  ['too many arguments', cooldown, ['a', '1h', 'b']],
-  ['the lock is empty', cooldown, ['', '1h']],
+  ["Required option '--ttl <duration>'", renew, ['a', '--owner=ann']],
+  ['Too many arguments', take, ['a', 'b']],
+  ['The lock is empty', who, ['']],
+  ['Too many arguments', ls, ['a', 'b']],
+  ["Required option '--reason <text>' not specified", breakLock, ['a']],
+  ['Too many arguments', cooldown, ['a', '1h', 'b']],
+  ['The lock is empty', cooldown, ['', '1h']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await server.run(command, ...args)).toEqual(failed(EXIT.usage, text));
 });

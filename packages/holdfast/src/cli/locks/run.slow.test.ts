@@ -1,4 +1,4 @@
-/** Runs `holdfast run` and its relatives as processes. */
+/** Runs `holdfast run` and related commands as child processes. */
 
 import { type ChildProcessByStdio, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -165,9 +165,9 @@ describe('holdfast run', () => {
     writeFileSync(path('windows'), '#!/bin/sh\r\ntrue\r\n', { mode: 0o700 });
     const reasons = {
       nosuch: 'nosuch was not found\n',
-      'echo hi': 'echo hi was not found: write the program and its arguments separately',
+      'echo hi': 'echo hi was not found. Pass the program and its arguments separately',
       './plain': './plain is not executable',
-      './windows': './windows begins with the name of a program that was not found',
+      './windows': './windows has a #! line whose interpreter was not found',
     };
     for (const [program, reason] of Object.entries(reasons)) {
       expect((await holdfast('run', 'a', '--', program)).said).toContain(`holdfast: ${reason}`);
@@ -292,7 +292,7 @@ describe('holdfast run', () => {
   });
 
   test.concurrent.for(['SIGSTOP', 'SIGKILL'] as const)(
-    'ends the command before another process gets the lock, also after %s',
+    'kills the command before another process gets the lock, even after %s',
     async (signal, context) => {
       const { start, holdfast, untilExists } = workplace(context);
       const script = "trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.1; done";
@@ -454,7 +454,7 @@ test.concurrent.for([
   children.push(child);
   expect(
     await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
-  ).toMatch(/for several machines set --url/);
+  ).toMatch(/several machines, set --url/);
 });
 
 test.concurrent('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async (context) => {

@@ -31,7 +31,7 @@ test.each([
 });
 
 test('only an address makes the command optional', async () => {
-  await expect(lead.run(['gateway'])).rejects.toThrow('name the command');
+  await expect(lead.run(['gateway'])).rejects.toThrow('Missing the command');
 });
 
 describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/uptime'))(
@@ -129,7 +129,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       const untilReport = () => eventually(() => reported.mock.calls.length > 0, 'the report');
       await runWithAddresses(grant, addresses, untilReport);
       expect(reported.mock.calls).toEqual([
-        [expect.stringContaining('cannot announce 10.0.0.2/24')],
+        [expect.stringContaining("Couldn't announce 10.0.0.2/24")],
       ]);
     });
   },

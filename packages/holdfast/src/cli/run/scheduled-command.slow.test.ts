@@ -33,7 +33,7 @@ test('a command gets its run ID and token, and its exit code decides the result'
     runOnce(locks, 'bad', shell('exit 3')),
   ]);
   expect([state, bad.state]).toEqual(['completed', 'failed']);
-  expect(bad.error).toContain('ended with the exit code 3');
+  expect(bad.error).toContain('exited with code 3');
   expect(readFileSync(join(directory, 'run'), 'utf8')).toBe(`${id} ${token}\n`);
 });
 
@@ -67,9 +67,7 @@ test('a supervisor that crashes is reported as such', async () => {
   const program = join(directory, 'crash.cjs');
   writeFileSync(program, 'process.exit(7)');
   const job = (run: ScheduledRun): Promise<void> => runScheduledCommand(run, ['true'], program);
-  expect((await runOnce(locks, 'crash', job)).error).toContain(
-    'its supervisor ended with the exit code 7',
-  );
+  expect((await runOnce(locks, 'crash', job)).error).toContain('its supervisor exited with code 7');
 });
 
 test('a supervisor that gets SIGTERM while it starts counts as told to end', async () => {
@@ -80,10 +78,10 @@ test('a supervisor that gets SIGTERM while it starts counts as told to end', asy
     failure = await runScheduledCommand(run, ['true'], program).catch((error) => error);
   };
   await runOnce(locks, 'terminated', job);
-  expect(String(failure)).toContain('was ended by SIGTERM');
+  expect(String(failure)).toContain('was terminated by SIGTERM');
 });
 
-test('a command that must end has its grace time, also if the TTL is shorter', async () => {
+test('a terminated command gets its full grace period even if the TTL is shorter', async () => {
   const client = await connect(join(directory, 'short'), { ttl: '4s', log: () => {} });
   onTestFinished(() => client.close());
   const script = `trap 'sleep 4.2; touch cleaned; exit' TERM; while :; do sleep 0.05; done`;

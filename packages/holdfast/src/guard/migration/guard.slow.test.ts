@@ -199,7 +199,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       [['psql', '-Atc', 'select current_database()'], 0, 'postgres\n'],
       [['sh', '-c', 'exit 3'], 3, ''],
       [['true'], 64, 'it was not fenced'],
-      [['psql', 'postgres://db/shop'], 64, 'would bypass the fence'],
+      [['psql', 'postgres://db/shop'], 64, 'would bypass the fencing proxy'],
     ])('holdfast migrate -- %j ends with %i', async (program, code, text) => {
       const env = { ...process.env, DATABASE_URL: server.url, HOLDFAST_URL: undefined };
       const ended = await new Promise((resolve) => {

@@ -5,9 +5,9 @@ import { addResponse } from './rules.ts';
 
 it.each([
   ['an equal response of the only call is discarded', 1, 'last', '"paid"', false],
-  ['another response of the only call needs a person', 1, 'last', '"declined"', true],
-  ['an equal response of a second call needs a person', 2, 'last', '"paid"', true],
-  ['an equal response of a call that the row has lost needs a person', 1, 'lost', '"paid"', true],
+  ['a different response from the only call needs review', 1, 'last', '"declined"', true],
+  ['an equal response from a second call needs review', 2, 'last', '"paid"', true],
+  ['an equal response from an unrecorded call needs review', 1, 'lost', '"paid"', true],
 ])(
   'after a recovery without an idempotency key, %s',
   (_, calls, callId, text, needsIntervention) => {

@@ -216,7 +216,7 @@ test('damaged records are left out or named as a gap', async () => {
   }
   expect(await survey(locks.context)).toMatchObject({
     findings: [],
-    gaps: [expect.stringContaining('schedules cannot be read')],
+    gaps: [expect.stringContaining("schedules couldn't be read")],
   });
 });
 
@@ -241,7 +241,7 @@ test('a silent database is a gap, and the locks are shown all the same', async (
   const stores = { ...findStores(locks), findDatabase: () => new Promise<never>(() => {}) };
   expect(await finish(diagnose(stores), 10_000)).toMatchObject({
     locks: { queues: [{ name: 'a' }] },
-    gaps: [{ store: 'database', text: expect.stringContaining('no response') }],
+    gaps: [{ store: 'database', text: expect.stringContaining('No response') }],
   });
 });
 
