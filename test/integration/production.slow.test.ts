@@ -167,10 +167,10 @@ test('a program without a log is warned when another store answers', async () =>
   // Of all long waits, only the first causes a warning.
   await locks.acquire('a');
   locks.acquire('a').catch(() => {});
-  await expect.poll(warnings, { timeout: 20_000 }).toContain('shows all such waits');
+  await expect.poll(warnings, { timeout: 20_000 }).toContain('To see every long wait');
   proxy.target = (await start()).port;
   proxy.cut();
-  await expect.poll(warnings, { timeout: 30_000 }).toContain('another cluster answers');
+  await expect.poll(warnings, { timeout: 30_000 }).toContain('A different cluster is responding');
 });
 
 test.each(['refusing', 'silent'] as const)(

@@ -16,7 +16,7 @@ function start(url = 'http://one') {
   return { clock, fetch, ask };
 }
 
-test('a request is repeated once after a broken connection', async () => {
+test('retries a request once after a broken connection', async () => {
   const { fetch, ask } = start();
   const failure = new TypeError('fetch failed', { cause: new Error('ECONNRESET') });
   for (let i = 0; i < 3; i++) fetch.mockRejectedValueOnce(failure);
@@ -28,10 +28,10 @@ test('an oversized answer and a missing URL are named', async () => {
   const { fetch, ask } = start();
   fetch.mockResolvedValue(new Response('x'.repeat(65_537)));
   await expect(ask()).rejects.toThrow('too long');
-  await expect(start('').ask()).rejects.toThrow('no URL of one');
+  await expect(start('').ask()).rejects.toThrow("doesn't list a URL for one");
 });
 
-test.each(['no answer came in time', 'shutdown'])(
+test.each(['The request timed out', 'shutdown'])(
   'the wait for a silent witness ends: %s',
   async (end) => {
     const { clock, fetch, ask } = start();

@@ -1,6 +1,6 @@
 /**
- * Asks all witnesses of a policy in parallel. The result is complete as soon as a quorum has signed, so a few silent or
- * dishonest witnesses cause no delay.
+ * Sends a request to all of a policy's witnesses in parallel. It resolves as soon as a quorum has
+ * signed, so a few unresponsive or Byzantine witnesses can't delay it.
  */
 
 import { type Clock, type Duration, type ErrorCode, HoldfastError } from 'holdfast';
@@ -53,7 +53,7 @@ export async function askWitnesses<T>(
   options: AskOptions = {},
 ): Promise<readonly T[]> {
   const { clock = systemClock, timeout = TIMEOUT_MS, fetch = globalThis.fetch } = options;
-  const late = new HoldfastError('deadline-exceeded', 'no answer came in time');
+  const late = new HoldfastError('deadline-exceeded', 'The request timed out.');
   const { controller, signal, unlink } = abortAfter(
     clock,
     parseDuration(timeout, 'timeout'),
@@ -80,7 +80,7 @@ export async function askWitnesses<T>(
     const code = agreedRejection({ witnesses, quorum }, failures);
     if (!code && answers.size + failures.size < witnesses.length) return;
     const reasons = [...failures].map(([{ name }, { message }]) => `${name}: ${message}`).sort();
-    const text = `too few witnesses have signed (${reasons.join('; ')})`;
+    const text = `Too few witnesses signed (${reasons.map((one) => one.replace(/\.$/, '')).join('; ')}).`;
     result.reject(options.signal?.reason ?? new HoldfastError(code ?? 'unavailable', text));
   };
   let isOpen = true;
@@ -114,7 +114,7 @@ export function connectWitness(
   }: Omit<AskOptions, 'timeout' | 'retryMs'>,
 ): Post {
   return async (path, body) => {
-    const late = new HoldfastError('deadline-exceeded', 'no answer came in time');
+    const late = new HoldfastError('deadline-exceeded', 'The request timed out.');
     const { signal, unlink } = abortAfter(clock, TIMEOUT_MS, late, given);
     try {
       return await abortable(postTo(witness, fetch, signal)(path, body), signal);
@@ -131,12 +131,12 @@ function postTo(
   fetch: typeof globalThis.fetch,
   signal: AbortSignal,
 ): Post {
-  if (!url) throw invalidArgument(`the policy has no URL of ${name}`);
+  if (!url) throw invalidArgument(`The policy doesn't list a URL for ${name}.`);
   return (path, body) =>
     postText(`${url}/${path}`, body, { fetch, signal, bytesMax: RESPONSE_LENGTH_MAX });
 }
 
-/** Errors: those of `Post` and of `fetch`. */
+/** Posts a request and returns the response body. Throws the same errors as `Post` and `fetch`. */
 export async function postText(
   url: string,
   request: string,
@@ -147,19 +147,20 @@ export async function postText(
   }: { fetch: typeof globalThis.fetch; signal: AbortSignal; bytesMax: number },
 ): Promise<string> {
   const ask = () => fetch(url, { method: 'POST', body: request, signal, redirect: 'error' });
-  // Retry once, because the server may just have closed an idle connection. Its requests are safe to repeat.
+  // Retry once, because the server may have just closed an idle connection. These requests are safe
+  // to retry.
   const response = await ask().catch((error: unknown) => {
     if (signal.aborted) throw error;
     return ask();
   });
   const body = await readBody(response, signal, bytesMax);
-  if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
+  if (!body) throw new HoldfastError('unavailable', 'Its response is too long.');
   if (response.ok) return text(body);
   const why =
     text(body)
       .replace(/\p{Cc}/gu, ' ')
       .trim()
-      .slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
+      .slice(0, REASON_LENGTH_MAX) || `It responded with HTTP ${response.status}.`;
   throw new HoldfastError(REFUSALS[response.status] ?? 'unavailable', why);
 }
 

@@ -1,4 +1,4 @@
-/** The text formats of checkpoints and proof files, which arrive from other programs. */
+/** Tests the checkpoint and proof file formats, which we receive from other programs. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import {
@@ -31,13 +31,13 @@ test.each([
   ['a root without padding', `example.com/log\n5\n${HASH.slice(0, -1)}\n`],
   ['an empty extension line', `example.com/log\n5\n${HASH}\n\nmore\n`],
 ])('a checkpoint with %s is refused', (_, text) => {
-  expect(() => parseCheckpoint(signed(text))).toThrow(invalid('not a checkpoint'));
+  expect(() => parseCheckpoint(signed(text))).toThrow(invalid('not a log checkpoint'));
 });
 
 test('a size is a decimal number without leading zeros, and is never rounded', () => {
   expect(['0', '10', '9007199254740991'].map(parseSize)).toEqual([0, 10, 2 ** 53 - 1]);
   for (const text of ['', '05', '-1', '+1', '1.0', '1e3', '0x10', ' 1', '9007199254740992']) {
-    expect(() => parseSize(text), text).toThrow(invalid('not a number of entries'));
+    expect(() => parseSize(text), text).toThrow(invalid('not a valid entry count'));
   }
 });
 
@@ -62,10 +62,10 @@ test('a proof file is read and written as c2sp.org/tlog-proof defines it', () =>
 test.each([
   ['another version', PROOF.replace('@v1', '@v2'), 'not a proof file'],
   ['no checkpoint', PROOF.slice(0, PROOF.indexOf('\n\n')), 'not a proof file'],
-  ['damaged additional data', PROOF.replace('cGFpZA==', 'cGFpZA'), 'additional data'],
-  ['no index', PROOF.replace('index 3\n', ''), 'which entry'],
-  ['a negative index', PROOF.replace('index 3', 'index -3'), 'which entry'],
-  ['a leading zero in its index', PROOF.replace('index 3', 'index 03'), 'not a number'],
+  ['damaged additional data', PROOF.replace('cGFpZA==', 'cGFpZA'), '"extra" line'],
+  ['no index', PROOF.replace('index 3\n', ''), '"index" line'],
+  ['a negative index', PROOF.replace('index 3', 'index -3'), '"index" line'],
+  ['a leading zero in its index', PROOF.replace('index 3', 'index 03'), 'not a valid entry count'],
 ])('a proof file with %s is refused', (_, text, why) => {
   expect(() => parseProofFile(text)).toThrow(invalid(why));
 });

@@ -1,7 +1,7 @@
 /**
- * Checkpoints (c2sp.org/tlog-checkpoint) and proof files (c2sp.org/tlog-proof). A checkpoint is a signed note with the
- * name of a log, its number of entries, and the root over them. A proof file shows that an entry is in a log, and can
- * be verified offline.
+ * Reads and writes checkpoints (c2sp.org/tlog-checkpoint) and proof files (c2sp.org/tlog-proof). A
+ * checkpoint is a signed note containing a log's name, entry count, and Merkle root. A proof file
+ * shows that an entry is in the log, and can be verified offline.
  */
 
 import { invalidArgument } from 'holdfast/backend';
@@ -39,7 +39,7 @@ export function parseCheckpoint(text: string): Checkpoint {
   const root = fromBase64(encoded);
   const hasEmptyLine = more.length === 0 || more.slice(0, -1).includes('');
   if (origin === '' || root?.length !== HASH_BYTES || hasEmptyLine) {
-    throw invalidArgument('this is not a checkpoint of a log');
+    throw invalidArgument('This is not a log checkpoint.');
   }
   return { origin, size: parseSize(size), root, note };
 }
@@ -48,7 +48,7 @@ export function parseCheckpoint(text: string): Checkpoint {
 export function parseSize(text: string): number {
   const size = NUMBER.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(size)) return size;
-  throw invalidArgument(`${JSON.stringify(text)} is not a number of entries`);
+  throw invalidArgument(`${JSON.stringify(text)} is not a valid entry count.`);
 }
 
 /** Errors: `invalid-argument`. */
@@ -56,7 +56,7 @@ export function parseHashes(lines: readonly string[]): Bytes[] {
   const hashes = lines.map((line) => fromBase64(line));
   const areHashes = hashes.every((hash): hash is Bytes => hash?.length === HASH_BYTES);
   if (areHashes && hashes.length <= PROOF_HASHES_MAX) return hashes;
-  throw invalidArgument('a line of the proof is not a hash');
+  throw invalidArgument('The proof has too many lines, or a line that is not a hash.');
 }
 
 /** `checkpoint` is the signed note. */
@@ -72,13 +72,13 @@ export function writeProofFile(
 export function parseProofFile(text: string): ProofFile {
   const end = text.indexOf('\n\n');
   const [version, ...lines] = text.slice(0, end).split('\n');
-  if (end < 0 || version !== PROOF_VERSION) throw invalidArgument('this is not a proof file');
+  if (end < 0 || version !== PROOF_VERSION) throw invalidArgument('This is not a proof file.');
   const hasExtra = lines[0]?.startsWith('extra ');
   const extra = hasExtra ? fromBase64(lines.shift()!.slice('extra '.length)) : undefined;
-  if (hasExtra && !extra) throw invalidArgument('the additional data of the proof file is damaged');
+  if (hasExtra && !extra) throw invalidArgument('The proof file\'s "extra" line is malformed.');
   const index = /^index (\d+)$/.exec(lines.shift() ?? '')?.[1];
   if (index === undefined)
-    throw invalidArgument('the proof file does not say which entry it is about');
+    throw invalidArgument('The proof file doesn\'t have a valid "index" line.');
   const hashes = parseHashes(lines);
   return {
     extra,

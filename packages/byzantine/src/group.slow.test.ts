@@ -1,4 +1,7 @@
-/** Certified locks. Each holder has a backend of its own, which is the worst that a lying backend can do. */
+/**
+ * Tests locks certified by witnesses. Each holder gets a separate backend, which simulates the
+ * worst that a Byzantine backend can do.
+ */
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { turn } from '../../../test/support/waiting.ts';
 import { type LocalGroup, startLocalGroup } from '../../../test/support/witnesses.ts';
@@ -52,7 +55,7 @@ test('holders exclude each other beyond one lease, although their backends do no
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
 });
 
-test('a leader outlasts one silent witness after another, and stops first if two are silent', async () => {
+test('a leader survives one unresponsive witness at a time, and stops first if two are unresponsive', async () => {
   const { locks, witnesses } = await join('alice');
   silence('a');
   const leadership = await locks.election('a', { witnesses }).campaign();
@@ -65,13 +68,13 @@ test('a leader outlasts one silent witness after another, and stops first if two
   await pass(100);
   const { expiresAtMs } = await witnesses.verify(leadership.certification!.certificate);
   await pass(expiresAtMs - 1_000 - clock.wall());
-  expect(leadership.signal.reason.message).toContain('did not renew');
+  expect(leadership.signal.reason.message).toContain("didn't renew");
 });
 
 test('a pause ends the grant before any timer has fired', async () => {
   const grant = await (await join('alice')).lock.acquire({ ttl: '1h' });
   clock.skip(59_000);
-  expect(grant.ensureHeld).toThrow('did not renew');
+  expect(grant.ensureHeld).toThrow("didn't renew");
 });
 
 test.each(['held', 'not answered yet'])(
@@ -144,10 +147,10 @@ test('a signature counts once, and only for a holder that the policy lists for t
   const [version, claims, encoded] = certificate.split('.');
   const two = Buffer.from(encoded!, 'base64url').subarray(68);
   const doubled = `${version}.${claims}.${Buffer.concat([two, two]).toString('base64url')}`;
-  await expect(group.open().verify(doubled)).rejects.toThrow('too few');
+  await expect(group.open().verify(doubled)).rejects.toThrow('Too few');
   const narrow = group.policy.replace(' *', ' ab a/*');
   await expect(group.open(undefined, narrow).verify(certificate)).rejects.toThrow(
-    'no line "holder"',
+    'no "holder" line',
   );
   const { locks, lock, witnesses } = await join('alice', narrow);
   await expect(lock.acquire()).rejects.toMatchObject({ code: 'permission-denied' });
@@ -155,15 +158,17 @@ test('a signature counts once, and only for a holder that the policy lists for t
 });
 
 test('mistakes in the setup are named', async () => {
-  expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow('ask for 3');
+  expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow(
+    'Require at least 3',
+  );
   expect(() => group.open('bob', group.policy.replace(' c d', ' c'))).toThrow('one group of all');
   const { locks, lock } = await join();
-  await expect(lock.acquire()).rejects.toThrow('with the key of a holder');
+  await expect(lock.acquire()).rejects.toThrow("requires a holder's key");
   await expect(locks.acquire('a', { witnesses: { backendId: '' } as never })).rejects.toThrow(
     'openWitnesses',
   );
   const key = generateSecretKey('alice');
   expect(parseSecretKey(key).name).toBe('alice');
   expect(() => parseSecretKey(key.replace('alice', 'bob'))).toThrow('not a secret key');
-  await expect(openWitnesses('x', { key })).rejects.toThrow('key: expected the path of a file');
+  await expect(openWitnesses('x', { key })).rejects.toThrow('key must be the path of a file');
 });

@@ -1,4 +1,7 @@
-/** The witnesses of a policy, as holders and guards use them. */
+/**
+ * The client for a policy's witnesses. Holders use it to get certificates, and guards use it to
+ * verify them.
+ */
 import { readFile } from 'node:fs/promises';
 import { type Clock, HoldfastError, type Witnesses } from 'holdfast';
 import { invalidArgument, systemClock, systemRandom } from 'holdfast/backend';
@@ -18,10 +21,14 @@ import { tokenAt } from './admission/rules.ts';
 import { parseSecretKey, type SignerKey } from './note.ts';
 import { findHolder, groupTime, type Policy, parsePolicy, requiredSigners } from './policy.ts';
 
-/** @beta */
+/** Options for {@link openWitnesses}. @beta */
 export interface WitnessesOptions {
-  /** The file with the secret key of a listed holder. A process that only checks needs none. */
+  /**
+   * Path to the secret key file for a holder listed in the policy. You need it to acquire locks,
+   * but not to verify certificates.
+   */
   readonly key?: string | URL | undefined;
+  /** A custom `fetch` for requests to the witnesses and the metadata sequencer. */
   readonly fetch?: typeof globalThis.fetch | undefined;
   /** @internal */
   readonly clock?: Clock | undefined;
@@ -30,7 +37,14 @@ export interface WitnessesOptions {
 const OPTIONS: OptionNames<WitnessesOptions> = { key: true, fetch: 'function', clock: true };
 const RETRY_MS_MAX = 500;
 
-/** Reads a policy file. It opens no connection, so there is nothing to close. Errors: `invalid-argument`. @beta */
+/**
+ * Loads the witnesses from a policy file. Witnesses are independent servers that cosign locks. Pass
+ * the result as the `witnesses` option to a lock, an election, or a guard.
+ *
+ * This doesn't open any connections, so there's nothing to close. Throws `invalid-argument` if the
+ * policy or key is invalid or can't be read.
+ * @beta
+ */
 export async function openWitnesses(
   policy: string | URL,
   options: WitnessesOptions = {},
@@ -45,16 +59,16 @@ export async function openWitnesses(
 export async function readText(file: string | URL, what: string): Promise<string> {
   // The error of `readFile` would show the secret.
   if (/^\s*PRIVATE\+KEY|\n/.test(`${file}`))
-    throw invalidArgument(`${what}: expected the path of a file, not its content`);
+    throw invalidArgument(`${what} must be the path of a file, not its content.`);
   return await readFile(file, 'utf8').catch((error) => {
-    throw invalidArgument(`cannot read the ${what}: ${errorMessage(error)}`);
+    throw invalidArgument(`Can't read the ${what} file: ${errorMessage(error)}`);
   });
 }
 
 /** Errors: `invalid-argument`. @internal */
 export function requireGroup(witnesses: Witnesses): WitnessGroup {
   if (witnesses instanceof WitnessGroup) return witnesses;
-  throw invalidArgument('witnesses: expected the result of `await openWitnesses(…)`');
+  throw invalidArgument('witnesses must be the result of `await openWitnesses(…)`.');
 }
 
 /** @internal */
@@ -88,10 +102,11 @@ export class WitnessGroup implements Witnesses {
     const holder = this.#holder;
     if (!holder)
       throw invalidArgument(
-        'to hold a lock, open the witnesses with the key of a holder: openWitnesses(policy, { key })',
+        "Acquiring a lock requires a holder's key. Pass it when you open the witnesses: openWitnesses(policy, { key }).",
       );
     findHolder(policy, { group: policy.quorum.name, holder: holder.text, lock });
-    // Even a free lock refuses this clock's tokens for so long, if the clock of the last holder was ahead.
+    // If the previous holder's clock was ahead of ours, the witnesses can reject our tokens for
+    // this long even though the lock is free.
     const tryUntilMs = clock.now() + SKEW_MS;
     for (let attempt = 0; ; attempt++) {
       const token = tokenAt(groupTime(policy, clock));

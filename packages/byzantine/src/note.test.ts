@@ -22,7 +22,7 @@ test('the example of the specification holds, and no altered one', () => {
   expect(key.text).toBe(KEY);
   expect(verifyNote(parseNote(NOTE), [key])).toHaveLength(1);
   const altered = parseNote(NOTE.replace('example message', 'example massage'));
-  expect(() => verifyNote(altered, [key])).toThrow('does not hold');
+  expect(() => verifyNote(altered, [key])).toThrow('is invalid');
   for (let i = 0; i < KEY.length; i++) {
     const other = KEY[i] === 'B' ? 'C' : 'B';
     const changed = KEY.slice(0, i) + other + KEY.slice(i + 1);

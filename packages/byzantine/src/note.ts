@@ -1,8 +1,10 @@
 /**
- * Signed notes, the text format of transparency logs (c2sp.org/signed-note), with Ed25519 keys.
+ * Signed notes with Ed25519 keys. This is the text format that transparency logs use
+ * (c2sp.org/signed-note).
  *
- * A note is a text, an empty line, and signature lines `— NAME BASE64`. There are two types of keys: a log signs the text
- * itself, and a witness signs it together with the time (c2sp.org/tlog-cosignature).
+ * A note consists of its text, a blank line, and signature lines in the form `— NAME BASE64`. There
+ * are two key types: a log key signs only the text, and a witness key signs the text plus a
+ * timestamp (c2sp.org/tlog-cosignature).
  */
 import {
   createHash,
@@ -27,7 +29,7 @@ import {
   utf8,
 } from 'holdfast/internal';
 
-/** The type byte of a key: the key of a log or a holder, or that of a witness. */
+/** A key's type byte: 1 for a log or holder, and 4 for a witness. */
 export type KeyType = 1 | 4;
 export const LOG_KEY = 1;
 export const WITNESS_KEY = 4;
@@ -103,7 +105,7 @@ export function parseSecretKey(text: string): SignerKey {
     );
     if (hex(key.id) === id) return { ...key, secret };
   }
-  throw invalidArgument('this is not a secret key: name a file that holdfast witness has written');
+  throw invalidArgument('This is not a secret key. Use a file created by "holdfast witness key".');
 }
 
 /** Errors: `invalid-argument`. */
@@ -115,14 +117,14 @@ export function parseVerifierKey(text: string): VerifierKey {
     const key = verifierKey(name, type, material.subarray(1));
     if (hex(key.id) === id) return key;
   }
-  throw invalidArgument(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY`);
+  throw invalidArgument(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY.`);
 }
 
 /** Errors: `invalid-argument`. */
 export function checkKeyName(name: string): void {
   if (name === '' || !name.isWellFormed() || /[\s\p{Cc}+]/u.test(name)) {
     throw invalidArgument(
-      `${JSON.stringify(name)} is no name for a key: use one like example.com/orders`,
+      `${JSON.stringify(name)} is not a valid key name. Use a name without spaces or "+", such as example.com/orders.`,
     );
   }
 }
@@ -145,7 +147,7 @@ export function parseNote(note: string): Note {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
   const isText = note.isWellFormed() && !/[\0-\x09\x0b-\x1f]/.test(note);
   if (end === 0 || !isText || lines.pop() !== '' || lines.length > SIGNATURES_MAX) {
-    throw invalidArgument('this is not a signed note');
+    throw invalidArgument('This is not a signed note.');
   }
   return { text, signatures: lines.map(parseSignature) };
 }
@@ -154,7 +156,7 @@ function parseSignature(line: string): NoteSignature {
   const [, name, encoded = ''] = /^— (\S+) (\S+)$/.exec(line) ?? [];
   const bytes = fromBase64(encoded);
   if (name === undefined || !bytes || bytes.length <= ID_BYTES) {
-    throw invalidArgument('a signature line of this note is damaged');
+    throw invalidArgument('This note has a malformed signature line.');
   }
   return { line, name, id: getUint32(bytes, 0), bytes: bytes.subarray(ID_BYTES) };
 }
@@ -180,7 +182,7 @@ export function verifyNote({ text, signatures }: Note, keys: readonly VerifierKe
     const atSeconds = isWitness && bytes.length > TIME_BYTES ? Number(getInt64(bytes, 0)) : 0;
     const signature = bytes.subarray(isWitness ? TIME_BYTES : 0);
     if (!verify(null, signedBytes(text, by.type, atSeconds), by.key, signature)) {
-      throw new HoldfastError('invalid-proof', `the signature of ${name} does not hold`);
+      throw new HoldfastError('invalid-proof', `The signature from ${name} is invalid.`);
     }
     valid.set(by, isWitness ? { by, line, atSeconds } : { by, line });
   }

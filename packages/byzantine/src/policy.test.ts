@@ -46,13 +46,13 @@ test('a checkpoint needs the log, and a quorum of nested groups', () => {
 });
 
 test.each([
-  ['no quorum', POLICY.replace('quorum X-and-Y', ''), 'no line "quorum NAME"'],
+  ['no quorum', POLICY.replace('quorum X-and-Y', ''), 'missing a "quorum NAME" line'],
   ['two quorums', `${POLICY}quorum X1`, 'line 15'],
   ['an unknown member', POLICY.replace('any Y1 Y2', 'any Y1 Y3'), 'Y3 is not defined'],
-  ['a member of two groups', POLICY.replace('any Y1 Y2', 'any Y1 X1'), 'X1 is a member'],
+  ['a member of two groups', POLICY.replace('any Y1 Y2', 'any Y1 X1'), 'X1 is already a member'],
   ['a name twice', POLICY.replace('witness Y2', 'witness Y1'), 'Y1 is in use'],
-  ['a key twice', POLICY.replace(y2.text, y1.text), 'listed before'],
-  ['a log as a witness', POLICY.replace(y2.text, log.text), 'is a key of a log'],
+  ['a key twice', POLICY.replace(y2.text, y1.text), 'already listed'],
+  ['a log as a witness', POLICY.replace(y2.text, log.text), 'is a log or holder key'],
   ['more than all members', POLICY.replace('2 X1 X2 X3', '4 X1 X2 X3'), '4 of 3'],
   ['a control character', POLICY.replaceAll('\n', '\r\n'), 'control character'],
   ['a time behind the clocks', `${POLICY}ahead -60`, 'not expected'],

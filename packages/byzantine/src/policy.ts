@@ -1,5 +1,6 @@
 /**
- * Policy files (c2sp.org/tlog-policy): which logs and witnesses are trusted, and how many witnesses must have signed.
+ * Parses policy files (c2sp.org/tlog-policy), which list the trusted logs and witnesses and say how
+ * many witnesses must sign.
  *
  *   log example.com/orders+ID+KEY
  *   witness one witness.example/one+ID+KEY https://one.example
@@ -11,8 +12,9 @@
  *   threshold ID+KEY
  *   ahead SECONDS
  *
- * The last lines are our extensions: who may hold which locks, logs of file metadata, the key for certificates
- * with one signature, and how far the group's time is ahead of the clocks.
+ * The last four lines are our own extensions. `holder` says who can hold which locks, `files`
+ * declares a file metadata log, `threshold` is the key for single-signature certificates, and
+ * `ahead` sets how far the group's time runs ahead of the wall clock.
  */
 import { type Clock, HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -81,7 +83,7 @@ const GROUP_NAME_LENGTH_MAX = 50;
 export function parsePolicy(text: string): Policy {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
   if (/[\0-\x08\x0b-\x1f\x7f]/.test(text))
-    throw invalidArgument('the policy has a control character');
+    throw invalidArgument('The policy contains a control character.');
   const reader = new PolicyReader();
   for (const [i, line] of text.split('\n').entries()) {
     const words = line.split(/[ \t]+/).filter((word) => word !== '');
@@ -89,7 +91,7 @@ export function parsePolicy(text: string): Policy {
     try {
       reader.add(words);
     } catch (error) {
-      throw invalidArgument(`line ${i + 1} of the policy: ${(error as Error).message}`);
+      throw invalidArgument(`Error on line ${i + 1} of the policy: ${(error as Error).message}`);
     }
   }
   return reader.end();
@@ -120,7 +122,7 @@ class PolicyReader {
     } else if (type === 'holder' && words.length >= 2) {
       const locks = words.slice(1);
       if (locks.some((lock) => /\*./.test(lock)))
-        throw invalidArgument('a * may only end the name of a lock');
+        throw invalidArgument('A * can only appear at the end of a lock name.');
       this.#holders.push({
         key: newKey(
           name,
@@ -154,15 +156,15 @@ class PolicyReader {
     ) {
       this.#aheadMs = Number(name) * 1_000;
     } else {
-      throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here`);
+      throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here.`);
     }
   }
 
   end(): Policy {
-    if (!this.#quorum) throw invalidArgument('the policy has no line "quorum NAME"');
+    if (!this.#quorum) throw invalidArgument('The policy is missing a "quorum NAME" line.');
     // `add-checkpoint` would sign its checkpoints without a check of the commits.
     if (this.#files.some(({ id }) => this.#logs.some(({ name }) => name.endsWith(`/${id}`))))
-      throw invalidArgument('a log of files cannot have a line "log", too');
+      throw invalidArgument('A log with a "files" line can\'t also have a "log" line.');
     const threshold = this.#threshold;
     return {
       files: this.#files,
@@ -178,19 +180,19 @@ class PolicyReader {
   #define(member: KnownWitness | Group): void {
     const { name } = member;
     if (name === NONE || this.#defined.has(name))
-      throw invalidArgument(`the name ${name} is in use`);
+      throw invalidArgument(`The name ${name} is in use.`);
     this.#defined.set(name, member);
   }
 
   #find(name: string): KnownWitness | Group {
     const found = this.#defined.get(name);
     if (found) return found;
-    throw invalidArgument(`${name} is not defined in the lines before`);
+    throw invalidArgument(`${name} is not defined on an earlier line.`);
   }
 
   /** A witness in several groups would count several times. */
   #takeMember(name: string): KnownWitness | Group {
-    if (this.#members.has(name)) throw invalidArgument(`${name} is a member of a group already`);
+    if (this.#members.has(name)) throw invalidArgument(`${name} is already a member of a group.`);
     this.#members.add(name);
     return this.#find(name);
   }
@@ -199,10 +201,12 @@ class PolicyReader {
 function newKey(text: string, type: KeyType, known: readonly VerifierKey[]): VerifierKey {
   const key = parseVerifierKey(text);
   if (key.type !== type) {
-    throw invalidArgument(`${key.name} is a key of a ${type === LOG_KEY ? 'witness' : 'log'}`);
+    throw invalidArgument(
+      `${key.name} is a ${type === LOG_KEY ? 'witness' : 'log or holder'} key, which can't be used here.`,
+    );
   }
   if (known.some((other) => other.key.equals(key.key))) {
-    throw invalidArgument(`the key of ${key.name} has been listed before`);
+    throw invalidArgument(`The key for ${key.name} is already listed.`);
   }
   return key;
 }
@@ -211,12 +215,13 @@ function neededOf(text: string, members: number): number {
   if (text === 'any') return 1;
   if (text === 'all') return members;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= members) return Number(text);
-  throw invalidArgument(`${text} of ${members} members is not possible`);
+  throw invalidArgument(`A group can't require ${text} of ${members} members.`);
 }
 
 /**
- * The time of tokens and expiries. Floors and marks never fall, so after clocks that were ahead, the group's time goes on
- * from there (ADR 212).
+ * The time that tokens and expirations are based on. Floors and high-water marks never decrease, so
+ * when clocks that ran ahead are corrected, `aheadMs` lets the group continue from the later time
+ * (ADR 212).
  */
 export function groupTime({ aheadMs }: Policy, clock: Clock): number {
   return clock.wall() + aheadMs;
@@ -231,9 +236,12 @@ export function findHolder(
   const matches = (pattern: string) =>
     pattern.endsWith('*') ? lock.startsWith(pattern.slice(0, -1)) : lock === pattern;
   if (group !== quorum.name)
-    throw new HoldfastError('permission-denied', `this is not for the group "${quorum.name}"`);
+    throw new HoldfastError(
+      'permission-denied',
+      `This request or certificate is not for the group "${quorum.name}".`,
+    );
   if (listed?.locks.some(matches)) return listed.key;
-  const text = `the policy has no line "holder" that lets ${JSON.stringify(holder.slice(0, 100))} hold ${JSON.stringify(lock)}`;
+  const text = `The policy has no "holder" line that lets ${JSON.stringify(holder.slice(0, 100))} hold ${JSON.stringify(lock)}.`;
   throw new HoldfastError('permission-denied', text);
 }
 
@@ -245,21 +253,23 @@ export function requiredSigners({ quorum, witnesses, threshold }: Policy): numbe
   const [group] = quorum.members;
   const isWhole = group && 'members' in group && group.members.length === witnesses.length;
   if (!isWhole || !group.members.every((member) => 'key' in member)) {
-    throw invalidArgument('to certify locks, the quorum must be one group of all witnesses');
+    throw invalidArgument('To certify locks, the quorum must be one group of all witnesses.');
   }
   const { name, needed } = group;
   if (name.length > GROUP_NAME_LENGTH_MAX)
-    throw invalidArgument(`the name of the quorum has at most ${GROUP_NAME_LENGTH_MAX} characters`);
+    throw invalidArgument(
+      `The quorum's name can have at most ${GROUP_NAME_LENGTH_MAX} characters.`,
+    );
   if (threshold && threshold.needed !== needed) {
     throw invalidArgument(
-      `the threshold key needs ${threshold.needed} witnesses, and the policy ${needed}: make another with holdfast witness deal`,
+      `The threshold key needs ${threshold.needed} witnesses, but the policy requires ${needed}. Generate a new key with "holdfast witness deal".`,
     );
   }
   const liars = Math.floor((witnesses.length - 1) / 3);
   const least = Math.floor((witnesses.length + liars) / 2) + 1;
   if (needed >= least) return needed;
   throw invalidArgument(
-    `with ${needed} of ${witnesses.length} witnesses, ${liars || 'none'} of which may lie, two holders could get a certificate at once: ask for ${least}`,
+    `A quorum of ${needed} of ${witnesses.length} witnesses is too small. With ${liars || 'none'} of them compromised, two holders could get a certificate at once. Require at least ${least}.`,
   );
 }
 
@@ -272,10 +282,11 @@ export function isQuorum({ needed, members }: Group, signers: ReadonlySet<Verifi
 /** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `invalid-proof`. */
 export function verifyCheckpoint({ note }: Checkpoint, log: VerifierKey, policy: Policy): Signed[] {
   const [own] = verifyNote(note, [log]);
-  if (!own) throw new HoldfastError('invalid-proof', `the log ${log.name} has not signed this`);
+  if (!own)
+    throw new HoldfastError('invalid-proof', `The log ${log.name} hasn't signed this checkpoint.`);
   const keys = policy.witnesses.map(({ key }) => key);
   const signed = verifyNote(note, keys);
   if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return [own, ...signed];
-  const text = `only ${signed.length} of ${keys.length} witnesses have signed, which is no quorum`;
+  const text = `Only ${signed.length} of ${keys.length} witnesses signed, which isn't a quorum.`;
   throw new HoldfastError('invalid-proof', text);
 }

@@ -1,4 +1,7 @@
-/** Remembers the results of slow calculations, so that copies of a message cost only one. Failures displace nothing. */
+/**
+ * Caches the results of slow computations, so that duplicate messages are only processed once.
+ * Failures never evict a cached result.
+ */
 const REMEMBERED_MAX = 1_000;
 
 export class RecentResults<T> {

@@ -1,7 +1,10 @@
 /**
- * The requests that a witness answers. `add-checkpoint` and `HASH/checkpoint` are those of public witnesses
- * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks; `sign-commit`, `head`,
- * `put-leaves` and `get-leaves` for metadata.
+ * Routes the requests that a witness handles:
+ *
+ * - `add-checkpoint` and `HASH/checkpoint` implement the public witness protocol
+ *   (c2sp.org/tlog-witness).
+ * - `sign-lease`, `sign-share`, and `release` are for locks.
+ * - `sign-commit`, `head`, `put-leaves`, and `get-leaves` are for file metadata.
  */
 import { HoldfastError } from 'holdfast';
 import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
@@ -63,7 +66,7 @@ export async function handleRequest(
       return { status: 200, text: await POSTS[path]!(witness, body) };
     const found = method === 'GET' && hash ? await witness.checkpoint(hash) : undefined;
     if (found !== undefined) return { status: 200, text: found };
-    throw new Refusal(404, 'there is nothing here');
+    throw new Refusal(404, 'Not found.');
   } catch (error) {
     return toErrorResponse(error);
   }
@@ -81,21 +84,32 @@ export function toErrorResponse(error: unknown): WitnessResponse {
 async function addCheckpoint(witness: Witness, body: string): Promise<string> {
   const end = body.indexOf('\n\n');
   const [first = '', ...lines] = body.slice(0, end).split('\n');
-  if (end < 0 || !first.startsWith('old ')) throw new Refusal(400, 'the first line is "old SIZE"');
+  if (end < 0 || !first.startsWith('old '))
+    throw new Refusal(
+      400,
+      'The request must start with an "old SIZE" line and have a blank line before the checkpoint.',
+    );
   const old = parseSize(first.slice(4));
   const proof = parseHashes(lines);
   const checkpoint = parseCheckpoint(body.slice(end + 2));
   const { origin, size, note } = checkpoint;
   const keys = witness.policy.logs.filter(({ name }) => name === origin);
-  if (keys.length === 0) throw new Refusal(404, `the log ${origin} is not known here`);
+  if (keys.length === 0) throw new Refusal(404, `This witness doesn't know the log ${origin}.`);
   const [signed] = verifyNote(note, keys);
-  if (!signed) throw new Refusal(403, 'the log has not signed this checkpoint');
-  if (old > size) throw new Refusal(400, `the log has ${size} entries, which is less than ${old}`);
+  if (!signed) throw new Refusal(403, "The log hasn't signed this checkpoint.");
+  if (old > size)
+    throw new Refusal(
+      400,
+      `The checkpoint has ${size} entries, which is less than the old size of ${old}.`,
+    );
   const ensureFollows = (text: string | undefined): void => {
     const last = text === undefined ? EMPTY_TREE : parseCheckpoint(text);
     if (last.size !== old) throw new Refusal(409, `${last.size}`, 'text/x.tlog.size');
     if (isConsistent(last, checkpoint, proof)) return;
-    throw new Refusal(422, 'the proof does not show that the log continues what was signed before');
+    throw new Refusal(
+      422,
+      "The proof doesn't show that this checkpoint extends the last one that was signed.",
+    );
   };
   return await witness.signCheckpoint(checkpoint, signed.line, { ensureFollows });
 }

@@ -1,4 +1,4 @@
-/** Serves the requests of a witness or a sequencer over HTTP or HTTPS. */
+/** Serves a witness or a sequencer over HTTP or HTTPS. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
@@ -49,7 +49,10 @@ function textServer(respond: Respond, tls?: TlsOptions): Server {
   return server;
 }
 
-/** Closes the oldest connection for a new one. If new ones were refused, a stranger could keep holders out by doing nothing. */
+/**
+ * At the limit, closes the oldest connection to make room. If we rejected new connections instead,
+ * an attacker could block holders just by keeping idle connections open.
+ */
 function limitConnections(server: Server): void {
   const open = new Set<Socket>();
   server.on('connection', (socket) => {
@@ -69,7 +72,7 @@ async function serve(request: IncomingMessage, handle: Respond): Promise<Witness
     // The excess is read too. Closing during an upload resets the connection, which may lose the refusal.
     if (length <= BODY_BYTES_MAX) parts.push(part);
   }
-  if (length > BODY_BYTES_MAX) return { status: 413, text: 'the request is too long\n' };
+  if (length > BODY_BYTES_MAX) return { status: 413, text: 'The request is too long.\n' };
   try {
     // Decode strictly. Otherwise invalid UTF-8 would be replaced, and the witness would sign a different text.
     const body = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
@@ -77,6 +80,6 @@ async function serve(request: IncomingMessage, handle: Respond): Promise<Witness
     );
     return await handle({ method, path, body });
   } catch {
-    return { status: 400, text: 'the request is not text in UTF-8\n' };
+    return { status: 400, text: 'The request is not valid UTF-8.\n' };
   }
 }

@@ -1,7 +1,7 @@
 /**
- * The durable state and the key of a witness. A witness that forgets what it has signed may
- * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has
- * another epoch, and refuses to sign.
+ * Stores a witness's key and durable state. A witness that loses track of what it signed could
+ * contradict itself, so the key lives in the same store as that state and is excluded from backups.
+ * A copied or restored store has a different epoch, and won't sign.
  */
 
 import { type Backend, connect, HoldfastError, type LockClient, type StoredRecord } from 'holdfast';
@@ -57,7 +57,7 @@ export class SignerStore {
       if (known?.epoch !== epoch) throw retired();
       if (name !== undefined && name !== known.name) {
         throw invalidArgument(
-          `the name in this store is ${known.name}: use an empty directory for another`,
+          `This store belongs to ${known.name}. To use a different name, start with an empty directory.`,
         );
       }
       return new SignerStore(locks, signerKey(known.name, type, known.pair), epoch);
@@ -83,7 +83,10 @@ export class SignerStore {
       const planned = await plan();
       if (!planned || (await applyPlan(this.#locks, planned, this.#epoch))) return planned;
     }
-    throw new HoldfastError('conflict', 'too many requests for this at once: try again');
+    throw new HoldfastError(
+      'conflict',
+      'Too many concurrent requests are changing the same record. Try again.',
+    );
   }
 
   /** Leaves the backend open. */
@@ -100,7 +103,7 @@ async function createKeyIfEmpty(
   const { items, epoch } = await readRecords(locks, { prefix: '', limit: 1 });
   if (items.length > 0) return;
   if (name === undefined)
-    throw invalidArgument('a new key needs a name, such as witness.example/one');
+    throw invalidArgument('A new key needs a name, such as witness.example/one.');
   const stored: StoredKey = { name, pair: generateEd25519(), epoch };
   // Refuses an unsuitable name before it is stored.
   signerKey(name, type, stored.pair);
@@ -124,7 +127,7 @@ export async function applyPlan(locks: LockClient, plan: Plan, epoch: string): P
 
 function retired(): HoldfastError {
   const text =
-    'this store of a signing key was copied or restored, so it may have forgotten what it has signed: start anew in an empty directory, and put the new key in the place of the old one';
+    "This witness's store was copied or restored, so its record of what it signed may be incomplete. Create a new witness in an empty directory, and replace the old key in the policy.";
   return new HoldfastError('unsupported', text);
 }
 

@@ -39,7 +39,7 @@ function headsOf(entries: readonly Bytes[]): TreeHead[] {
   return heads;
 }
 
-test('roots are those of RFC 6962', () => {
+test('roots match RFC 6962', () => {
   const heads = headsOf(ENTRIES);
   expect(heads.map(({ root }) => toHex(root))).toEqual(ROOTS);
 });

@@ -1,6 +1,6 @@
 /**
- * The Merkle tree of RFC 6962, section 2.1: its root covers a list of entries, and short proofs show that an entry is
- * in the list, or that one list continues another.
+ * The Merkle tree from RFC 6962, section 2.1. Its root commits to a list of entries, and short
+ * proofs show that an entry is in the list or that one list extends another.
  */
 import { createHash } from 'node:crypto';
 import { type Bytes, equalBytes } from 'holdfast/internal';

@@ -1,4 +1,4 @@
-/** Witnesses on real stores. */
+/** Tests witnesses backed by real stores. */
 
 import { createHash } from 'node:crypto';
 import { cpSync } from 'node:fs';
@@ -172,7 +172,7 @@ test('a witness gives no signature if it could not store its decision', async ()
   );
   expect(await handleRequest(witness, request)).toEqual({
     status: 503,
-    text: expect.stringContaining('try again'),
+    text: expect.stringContaining('Try again'),
   });
   spy.mockRestore();
   expect((await handleRequest(witness, request)).status).toBe(200);
@@ -189,9 +189,9 @@ test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => 
     return `${response.status} ${await response.text()}`;
   };
   expect(await post('x'.repeat(131_072))).toMatch(/^400 /);
-  expect(await post(Uint8Array.of(0xff))).toBe('400 the request is not text in UTF-8\n');
+  expect(await post(Uint8Array.of(0xff))).toBe('400 The request is not valid UTF-8.\n');
   // A byte order mark is part of the text.
   expect(await post(`\uFEFF${newRequest()}`)).toMatch(/^400 /);
   expect(await post(newRequest())).toMatch(/^200 /);
-  expect(await post('x'.repeat(131_073))).toBe('413 the request is too long\n');
+  expect(await post('x'.repeat(131_073))).toBe('413 The request is too long.\n');
 });

@@ -1,4 +1,7 @@
-/** A witness: its key, its policy, and what it has signed. It stores each decision durably before it returns the signature. */
+/**
+ * A witness, with its key, its policy, and a record of what it has signed. Each decision is stored
+ * durably before the signature is returned.
+ */
 
 import { createHash } from 'node:crypto';
 import { type Backend, type Clock, HoldfastError } from 'holdfast';
@@ -60,14 +63,17 @@ export class Witness {
     this.#share = share;
   }
 
-  /** Errors: `invalid-argument`, and those of `SignerStore.open`. */
+  /**
+   * Throws `invalid-argument` if the policy or share doesn't fit this witness, or any error from
+   * `SignerStore.open`.
+   */
   static async open(backend: Backend, options: WitnessOptions): Promise<Witness> {
     const { policy, share } = options;
     if (policy.holders.length > 0) requiredSigners(policy);
     const store = await SignerStore.open(backend, WITNESS_KEY);
     try {
       if (!policy.witnesses.some(({ key }) => key.text === store.key.text)) {
-        throw invalidArgument(`the policy does not list this witness: ${store.key.text}`);
+        throw invalidArgument(`The policy doesn't list this witness: ${store.key.text}`);
       }
       const secret =
         share === undefined ? undefined : await readShare(share, store.key, policy.threshold);
@@ -87,7 +93,10 @@ export class Witness {
     return this.store.key;
   }
 
-  /** Returns an entry for the list of a certificate. Errors: those of `Votes.vote`. */
+  /**
+   * Returns this witness's entry for a certificate's signature list. Throws the same errors as
+   * `Votes.vote`.
+   */
   async signLease(request: string): Promise<string> {
     return toBase64url(signClaims(await this.votes.vote(request), this.key));
   }
@@ -95,12 +104,15 @@ export class Witness {
   /** Like `signLease`, with the share of a threshold key. */
   async signShare(request: string): Promise<string> {
     if (!this.#share)
-      throw new HoldfastError('unsupported', 'this witness has no share of a threshold key');
+      throw new HoldfastError(
+        'unsupported',
+        'This witness has no share of a threshold key. Start it with --share.',
+      );
     const [text, share] = [signedText(await this.votes.vote(request)), this.#share];
     return toBase64url(await this.#signedShares.get(text, () => signShare(text, share)));
   }
 
-  /** Errors: those of `Replica.create`. */
+  /** Returns this witness's copy of a log. Throws the same errors as `Replica.create`. */
   replicaOf(origin: unknown): Replica {
     const replica = this.#replicas.get(origin) ?? Replica.create(this.store, this.policy, origin);
     this.#replicas.set(origin, replica);

@@ -95,7 +95,7 @@ test('a log survives a sequencer that is killed in a commit, and the replacement
   const check = (...claim: string[]) =>
     runCommand(verify, [at('42.proof'), ...policy, '--file', '42.txt', ...claim]);
   expect((await check('--content', at('paid'))).out).toContain('has this content at commit 2');
-  expect((await check('--content', at('unpaid'))).said).toContain('has another content');
+  expect((await check('--content', at('unpaid'))).said).toContain('has different content');
   expect((await check('--absent')).said).toContain('exists');
 
   // Two witnesses vote, so no other commit can get this number. Then the sequencer and the holder are gone.

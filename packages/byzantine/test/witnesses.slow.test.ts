@@ -98,7 +98,7 @@ test('keys are private, and no command replaces one', async () => {
   expect(await witness('key', file, '--name', 'bob')).toEqual(failed(64, 'exists'));
   expect(made).toEqual(printed(`${parseSecretKey(readFileSync(file, 'utf8')).text}\n`));
   const create = ['create', store, '--url', 'http://one', '--name'];
-  expect(await witness(...create, 'o ne')).toEqual(failed(64, 'no name for a key'));
+  expect(await witness(...create, 'o ne')).toEqual(failed(64, 'not a valid key name'));
   expect(existsSync(store)).toBe(false);
   expect((await witness(...create, 'one')).code).toBe(0);
   expect(await witness(...create, 'one', '--founder')).toEqual(failed(64, 'not empty'));
@@ -119,7 +119,7 @@ test('a witness certifies with the share that was dealt to it, and with no other
   const start = ['run', directory, '--policy', group.policyFile];
   expect(await witness(...start)).toEqual(failed(64, '--share'));
   expect(await witness(...start, '--share', shareFile)).toEqual(
-    failed(64, 'another threshold key'),
+    failed(64, 'different threshold key'),
   );
 });
 
@@ -153,7 +153,7 @@ test.skipIf(!installed('faketime'))(
     expect(await ask('bob')).toMatch(/^200/);
 
     const policy = await replace();
-    expect(await ask('alice')).toMatch(/^503 this witness is new/);
+    expect(await ask('alice')).toMatch(/^503 This witness is new/);
     await (await certify(group.open('alice', { policy }), 'billing')).release();
 
     // Without this one, a quorum needs the replacement.
@@ -233,35 +233,39 @@ describe('one witness', () => {
     const { request, claims } = draftLease(alice, { lock: 'free' });
     const stranger = parseSecretKey(generateSecretKey('alice'));
     const cases = [
-      ['sign-lease', '', '400 this is not a signed request'],
-      ['sign-lease', `${request}\n`, '400 this is not a signed request'],
+      ['sign-lease', '', '400 This is not a signed lease request'],
+      ['sign-lease', `${request}\n`, '400 This is not a signed lease request'],
       [
         'sign-lease',
         draftLease(alice, { lock: 'free', token: 0.5 }).request,
-        '400 this is not a signed request',
+        '400 This is not a signed lease request',
       ],
-      ['sign-lease', Uint8Array.of(0xff), '400 the request is not text'],
-      ['sign-lease', 'x'.repeat(8_000_000), '413 the request is too long'],
-      ['sign-lease', request.replace(/.*$/, ''), '403 the key of the holder has not signed'],
+      ['sign-lease', Uint8Array.of(0xff), '400 The request is not valid UTF-8'],
+      ['sign-lease', 'x'.repeat(8_000_000), '413 The request is too long'],
+      [
+        'sign-lease',
+        request.replace(/.*$/, ''),
+        "403 The request wasn't signed with the holder's key",
+      ],
       [
         'sign-lease',
         writeRequest({ claims, certificate: '' }, bob.secret),
-        '403 the key of the holder has not signed',
+        "403 The request wasn't signed with the holder's key",
       ],
       [
         'sign-lease',
         draftLease(stranger, { lock: 'free' }).request,
-        '403 the policy has no line "holder"',
+        '403 The policy has no "holder" line',
       ],
-      ['sign-share', request, '404 this witness has no share'],
-      ['release', held.request, '400 this is not a signed release'],
+      ['sign-share', request, '404 This witness has no share'],
+      ['release', held.request, '400 This is not a signed release'],
       [
         'release',
         writeRelease(held.request, alice.secret),
-        '403 the key of the grant has not signed',
+        "403 The request wasn't signed with the grant's key",
       ],
       ['add-checkpoint', 'x', '400 '],
-      ['other', request, '404 there is nothing here'],
+      ['other', request, '404 Not found'],
     ] as const;
     for (const [path, body, refusal] of cases)
       expect(await post(member, body, path)).toContain(refusal);

@@ -1,4 +1,7 @@
-/** **Unstable.** What the library loads from this package: the backend for `etcd://`, and a part of the command `holdfast`. */
+/**
+ * **Unstable.** Provides the `etcd://` backend and the `holdfast server` commands. Holdfast loads
+ * this package automatically, so you don't need to import it.
+ */
 import { checkPackageVersion, type EtcdCommandLine } from 'holdfast/internal';
 
 export { open, URL_OPTIONS } from './backend/open.ts';

@@ -72,7 +72,7 @@ async function outcomeOf(answer: Promise<unknown>): Promise<string> {
   return answer.then(
     () => 'done',
     (error: unknown) =>
-      /permission denied|lease not found|does not exist/.exec(`${error}`)?.[0] ?? `${error}`,
+      /permission denied|lease not found|doesn't exist/.exec(`${error}`)?.[0] ?? `${error}`,
   );
 }
 
@@ -107,7 +107,7 @@ describe.each(['the same server', 'another server'])('on %s', (where) => {
     const { id } = await (await as(owner)).grantLease({ ttlMs: 60_000 });
     const [own, foreign] = [await as(owner, server()), await as(mallory, server())];
     for (const [what, use] of Object.entries(USES)) {
-      const refused = what === 'renew it' ? 'does not exist' : 'permission denied';
+      const refused = what === 'renew it' ? "doesn't exist" : 'permission denied';
       expect([what, await outcomeOf(use(foreign, id))]).toEqual([what, refused]);
     }
     for (const [what, use] of Object.entries(USES)) {
@@ -159,7 +159,7 @@ test.each(['leaver', 'acme/leaver'])(
     await expect(add()).rejects.toThrow('already exists');
     expect([await exists(own), await exists(foreign)]).toEqual(['done', 'done']);
     await root.unary(AuthService.UserDelete, { name });
-    expect([await exists(own), await exists(foreign)]).toEqual(['does not exist', 'done']);
+    expect([await exists(own), await exists(foreign)]).toEqual(["doesn't exist", 'done']);
 
     // As if the server had stopped before it revoked the lease.
     const leftoverLease = async (): Promise<LeaseId> => {
@@ -170,10 +170,10 @@ test.each(['leaver', 'acme/leaver'])(
     };
     const beforeRetry = await leftoverLease();
     await expect(root.unary(AuthService.UserDelete, { name })).rejects.toThrow('not found');
-    expect(await exists(beforeRetry)).toBe('does not exist');
+    expect(await exists(beforeRetry)).toBe("doesn't exist");
     const beforeAdd = await leftoverLease();
     await add();
-    expect(await exists(beforeAdd)).toBe('does not exist');
+    expect(await exists(beforeAdd)).toBe("doesn't exist");
   },
 );
 

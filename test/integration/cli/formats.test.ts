@@ -30,5 +30,5 @@ test('a backup of the directory of a running server asks for its URL', async () 
     '--from',
     kv.path,
   ]);
-  expect(output).toEqual(failed(expect.any(Number), 'pass the etcd:// URL'));
+  expect(output).toEqual(failed(expect.any(Number), 'pass its etcd:// URL'));
 });

@@ -1,6 +1,7 @@
 /**
- * Gets and checks certificates: `hfc1.CLAIMS.SIGNATURE`. The signature covers all before the last dot. It is a list with
- * the id of a witness's key and its Ed25519 signature in each entry, or one threshold signature that the holder has endorsed.
+ * Obtains and verifies lock certificates, which have the form `hfc1.CLAIMS.SIGNATURE`. The
+ * signature covers everything before the last dot. It's either a list of witness key IDs and
+ * Ed25519 signatures, or a single threshold signature endorsed by the holder.
  */
 
 import { sign, verify } from 'node:crypto';
@@ -40,13 +41,19 @@ export function writeCertificate(claims: LeaseClaims, signatures: readonly Bytes
   return `${signedText(claims)}.${toBase64url(concatBytes(...signatures))}`;
 }
 
-/** A threshold signature takes long to check, so guards first check the holder's. Otherwise a stranger could keep them busy. */
+/**
+ * Adds the holder's signature to a threshold certificate. Guards check it first because threshold
+ * signatures are slow to verify, and anyone could otherwise keep a guard busy with forgeries.
+ */
 export function endorse(claims: LeaseClaims, signature: Bytes, holder: SignerKey): string {
   const endorsement = sign(null, utf8(writeCertificate(claims, [signature])), holder.secret);
   return writeCertificate(claims, [signature, endorsement]);
 }
 
-/** `request` is the signed request for the claims. Errors: those of `askWitnesses`. */
+/**
+ * Collects a quorum's signatures. `request` is the signed request for the claims. Throws the same
+ * errors as `askWitnesses`.
+ */
 export async function getCertificate(
   policy: Policy,
   {
@@ -66,7 +73,7 @@ export async function getCertificate(
       async ({ key }, post) => {
         const bytes = fromBase64url(await post(path, request));
         if (bytes && (await isValid(bytes, key))) return { place: key.id, bytes };
-        throw new HoldfastError('invalid-proof', 'its signature does not hold');
+        throw new HoldfastError('invalid-proof', 'Its signature is invalid.');
       },
       options,
     );
@@ -107,9 +114,9 @@ export class CertificateVerifier {
   async #verify(certificate: string): Promise<VerifiedCertificate> {
     const [version, encoded = '', signature = '', more] = `${certificate}`.split('.', 4);
     const claims = version === VERSION && more === undefined && parseClaims(encoded);
-    if (!claims) throw new HoldfastError('invalid-proof', 'this is not a certificate of witnesses');
+    if (!claims) throw new HoldfastError('invalid-proof', 'This is not a witness certificate.');
     if (!(await isSignedByQuorum(this.#policy, claims, fromBase64url(signature) ?? EMPTY))) {
-      throw new HoldfastError('invalid-proof', 'too few witnesses have signed this certificate');
+      throw new HoldfastError('invalid-proof', 'Too few witnesses signed this certificate.');
     }
     const key = grantKeyOf(claims);
     return { ...claims, isSigned: (message, bytes) => verify(null, message, key, bytes) };

@@ -1,4 +1,7 @@
-/** Clocks that are wrong together. Holders, witnesses and the guard share one clock, and each holder has its own backend. */
+/**
+ * Tests what happens when every clock is wrong in the same way. The holders, witnesses, and guard
+ * share one clock, and each holder has its own backend.
+ */
 import { expect, onTestFinished, test } from 'vitest';
 import { temporaryDirectory } from '../../../../test/support/directory.ts';
 import { draftLease } from '../../../../test/support/servers/witnesses.ts';
@@ -85,7 +88,7 @@ test.each([
     setAhead(0);
     await group.restart();
     const refusal = await alice.refusal('new');
-    expect(refusal).toContain('its clock was set back');
+    expect(refusal).toContain('Its clock was set back');
     await expect(present()).rejects.toThrow('from the future');
 
     const policy = `${group.policy}\n${/ahead \d+/.exec(refusal!)}`;
@@ -96,7 +99,7 @@ test.each([
       expect((await group.deliver({ to: 'a', path: '/sign-lease', body })).ok).toBe(false);
     for (const name of ['a', 'b', 'new'])
       expect(await bob.write(name)).toBeGreaterThan(Math.max(first, grant.token));
-    expect(await alice.refusal('old')).toContain('the policies differ in the line "ahead"');
+    expect(await alice.refusal('old')).toContain('the policies have different "ahead" lines');
   },
   60_000,
 );
@@ -108,7 +111,7 @@ test('a leader whose renewals were ahead does not pass for a holder after the co
   setAhead(DAY_MS);
   await pass(4_000);
   setAhead(0);
-  expect(await bob.refusal('a')).toContain('its clock was set back');
+  expect(await bob.refusal('a')).toContain('Its clock was set back');
 });
 
 test.each(['run', 'restart'])(
@@ -195,5 +198,5 @@ test('a new witness that was started with a clock ahead waits no longer than any
   await using witness = await Witness.open(backend, { policy, clock });
   await expect(
     witness.signLease(draftLease(group.keys.alice, { lock: 'a' }).request),
-  ).rejects.toThrow('begins to sign in 67000 ms');
+  ).rejects.toThrow('will start signing in 67000 ms');
 });

@@ -1,4 +1,7 @@
-/** The holder's side of one lease at the witnesses: its key, its renewals and its release. */
+/**
+ * The holder's side of a lease signed by witnesses. Generates the lease's key, renews the lease,
+ * and releases it.
+ */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { type Clock, HoldfastError, type Token } from 'holdfast';
 import {
@@ -64,7 +67,9 @@ export class WitnessedLease implements Certification {
     return !this.ended.aborted;
   }
 
-  /** After an error, the caller must release the votes that it may have got. */
+  /**
+   * If this throws, the caller must call `release`, because some witnesses may already have voted.
+   */
   async begin(signal: AbortSignal): Promise<void> {
     await this.#request(signal);
     // It ends only with the lease.
@@ -77,7 +82,7 @@ export class WitnessedLease implements Certification {
   }
 
   release(): Promise<void> {
-    this.#end('the grant was released');
+    this.#end('The lock was released.');
     this.#releasing ??= this.#release();
     return this.#releasing;
   }
@@ -103,7 +108,7 @@ export class WitnessedLease implements Certification {
       { claims, request, holder },
       { clock, fetch, signal, timeout, retryMs: RETRY_MS },
     );
-    // A late answer does not revive the lease.
+    // A response that arrives after the deadline or a release must not revive the lease.
     if (!this.isLive) return;
     this.#lastFailure = undefined;
     // If the clocks have jumped ahead during the request, the witnesses have seen a shorter lease.
@@ -150,7 +155,7 @@ export class WitnessedLease implements Certification {
 
   #expire(): void {
     this.#end(
-      `the witnesses did not renew it in time${this.#lastFailure ? `: ${errorMessage(this.#lastFailure)}` : ''}`,
+      `The witnesses didn't renew the lease in time${this.#lastFailure ? `: ${errorMessage(this.#lastFailure)}` : '.'}`,
     );
   }
 

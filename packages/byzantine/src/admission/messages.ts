@@ -1,10 +1,11 @@
 /**
- * The requests of holders. Claims are JSON in base64url, and each signature covers all lines before it.
+ * The lease and release requests that holders send to witnesses. Claims are base64url-encoded JSON,
+ * and each signature covers all the lines before it.
  *
  *   holdfast-lease/v1                        holdfast-release/v1
  *   CLAIMS                                   the four lines of the grant's last request
- *   the certificate, in a renewal            the signature by the key of the grant
- *   the signature by the listed key
+ *   the certificate (renewals only)          a signature from the grant's key
+ *   a signature from the holder's key
  */
 import { createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
@@ -65,7 +66,7 @@ export function writeRequest(
 export function readRequest(text: string, policy: Policy): LeaseRequest {
   const [version, encoded = '', certificate = '', ...rest] = text.split('\n');
   const claims = version === LEASE && rest.length === 1 && parseClaims(encoded);
-  if (!claims) throw invalidArgument('this is not a signed request for a lease');
+  if (!claims) throw invalidArgument('This is not a signed lease request.');
   checkSignature(text, findHolder(policy, claims).key, 'holder');
   return { claims, certificate };
 }
@@ -74,10 +75,10 @@ export function writeRelease(request: string, grantSecret: KeyObject): string {
   return withSignature(`${RELEASE}\n${request}`, grantSecret);
 }
 
-/** Errors: those of `readRequest`. */
+/** Parses and verifies a release. Throws the same errors as `readRequest`. */
 export function readRelease(text: string, policy: Policy): LeaseClaims {
   const [version, ...lines] = text.split('\n');
-  if (version !== RELEASE) throw invalidArgument('this is not a signed release');
+  if (version !== RELEASE) throw invalidArgument('This is not a signed release.');
   const { claims } = readRequest(lines.slice(0, -1).join('\n'), policy);
   checkSignature(text, grantKeyOf(claims), 'grant');
   return claims;
@@ -91,5 +92,5 @@ function checkSignature(text: string, key: KeyObject, whose: string): void {
   const end = text.lastIndexOf('\n');
   if (verify(null, utf8(text.slice(0, end)), key, fromBase64url(text.slice(end + 1)) ?? EMPTY))
     return;
-  throw new HoldfastError('invalid-proof', `the key of the ${whose} has not signed this`);
+  throw new HoldfastError('invalid-proof', `The request wasn't signed with the ${whose}'s key.`);
 }

@@ -1,6 +1,7 @@
 /**
- * What a witness may sign for one lock. Two quorums share an honest witness, so certificates with different keys never
- * share a token, and overlap in time only after a release. `prove witness-model` checks these rules with Spin.
+ * Decides what a witness may sign for a lock. Any two quorums share an honest witness, so
+ * certificates with different keys never have the same fencing token, and they can only overlap in
+ * time after a release. `prove witness-model` checks these rules with Spin.
  */
 
 import { HoldfastError, type Token } from 'holdfast';
@@ -15,7 +16,10 @@ import {
 
 /** A token is the time of its request. A new one may be this old. */
 export const WINDOW_MS = 5_000;
-/** After this time, nothing that a witness has signed matters any more. So the one that replaces it waits as long. */
+/**
+ * How long a replacement witness waits before it signs. By then, everything its predecessor signed
+ * has expired.
+ */
 export const REPLACEMENT_WAIT_MS: number = LEASE_MS_MAX + WINDOW_MS + 2 * SKEW_MS;
 
 /** The last lease that the witness has signed. */
@@ -40,7 +44,10 @@ export const UNKNOWN_LOCK: LockState = { releasedToken: 0, keepUntilMs: 0 };
 export interface Times {
   /** The group's time. */
   readonly nowMs: number;
-  /** A time of this witness that never jumps, and stands still while the witness is down. */
+  /**
+   * This witness's monotonic time. It never jumps, and it doesn't advance while the witness is
+   * down.
+   */
   readonly steadyMs: number;
 }
 
@@ -76,9 +83,9 @@ export function isSameGrant(
 /** Returns what to store before signing. Errors: `stale-token` if another grant is in the way; `invalid-argument` for wrong times. */
 export function admit(state: LockState, claims: LeaseClaims, situation: Situation): LockState {
   checkNotAhead(claims, situation.nowMs);
-  if (claims.expiresAtMs <= situation.nowMs) throw clockError('the lease has expired');
+  if (claims.expiresAtMs <= situation.nowMs) throw clockError('The lease has expired');
   const renewed = isSameGrant(state.vote, claims) ? state.vote : undefined;
-  if (renewed?.isReleased) throw staleError('this grant was released');
+  if (renewed?.isReleased) throw staleError('This grant was released.');
   if (!renewed) checkNewGrant(state, claims, situation);
   const { token, key, holder } = claims;
   const expiresAtMs = Math.max(claims.expiresAtMs, renewed?.expiresAtMs ?? 0);
@@ -97,12 +104,12 @@ function checkNewGrant(
 ): void {
   const leftMs = timeLeft(vote, times);
   if (vote && leftMs > 0)
-    throw staleError(`${vote.holder.split('+')[0]} has the lock for another ${leftMs} ms`);
-  if (vote && token <= vote.token) throw staleError(`token ${token} is not above ${vote.token}`);
+    throw staleError(`${vote.holder.split('+')[0]} has the lock for another ${leftMs} ms.`);
+  if (vote && token <= vote.token) throw staleError(`Token ${token} is not above ${vote.token}.`);
   if (isCertified) return;
   if (token <= Math.max(floor, tokenAt(times.nowMs - WINDOW_MS)))
-    throw clockError(`token ${token} is too old`);
-  if (token <= releasedToken) throw staleError(`token ${token} is not above ${releasedToken}`);
+    throw clockError(`Token ${token} is too old`);
+  if (token <= releasedToken) throw staleError(`Token ${token} is not above ${releasedToken}.`);
 }
 
 /** How long a vote still keeps other grants out. A damaged vote never ends. */
@@ -140,8 +147,8 @@ export function canForget(state: LockState, times: Times): boolean {
 
 /** So no number can block a lock for long. */
 function checkNotAhead({ token, expiresAtMs }: LeaseClaims, nowMs: number): void {
-  if (token > tokenAt(nowMs + SKEW_MS)) throw clockError(`token ${token} is from the future`);
-  if (expiresAtMs > nowMs + SKEW_MS + LEASE_MS_MAX) throw clockError('the lease is too long');
+  if (token > tokenAt(nowMs + SKEW_MS)) throw clockError(`Token ${token} is from the future`);
+  if (expiresAtMs > nowMs + SKEW_MS + LEASE_MS_MAX) throw clockError('The lease is too long');
 }
 
 function staleError(why: string): HoldfastError {
@@ -150,6 +157,6 @@ function staleError(why: string): HoldfastError {
 
 function clockError(why: string): HoldfastError {
   return invalidArgument(
-    `${why}: the request was delayed, the clocks differ by more than ${SKEW_MS} ms, or the policies differ in the line "ahead"`,
+    `${why}. Either the request was delayed, the clocks differ by more than ${SKEW_MS} ms, or the policies have different "ahead" lines.`,
   );
 }

@@ -63,7 +63,7 @@ async function restart(): Promise<void> {
   });
 }
 
-test('the next grant waits for the last expiry and the skew, also after a restart and a replay', async () => {
+test('the next grant waits for the last expiry plus the skew, even after a restart and a replay', async () => {
   const first = newGrant('alice');
   await first.ask('', first.expiresAtMs + 5_000);
   await first.ask();
@@ -105,9 +105,9 @@ test('requests outside the bounds or the policy change nothing', async () => {
     'too long': { expiresAtMs: clock.wall() + 61_100 },
     expired: { expiresAtMs: clock.wall() },
     'not for the group': { group: 'other' },
-    'no line "holder"': { holder: 'eve' },
-    'has not signed': { holder: group.keys.bob.text },
-    'not a signed request': { key: 'AAAA' },
+    'no "holder" line': { holder: 'eve' },
+    "wasn't signed": { holder: group.keys.bob.text },
+    'not a signed lease request': { key: 'AAAA' },
   };
   for (const [why, changes] of Object.entries(wrong))
     await expect(newGrant('alice', changes).ask()).rejects.toThrow(why);

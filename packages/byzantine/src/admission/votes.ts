@@ -1,4 +1,7 @@
-/** The votes of a witness on locks. Each is durable before it is signed, and is forgotten when it no longer matters. */
+/**
+ * Tracks a witness's votes on locks. Each vote is stored durably before it's signed, and pruned
+ * once it no longer matters.
+ */
 import { createHash } from 'node:crypto';
 import { type Clock, HoldfastError, type StoredRecord, type Token } from 'holdfast';
 import { LIMITS, readPages } from 'holdfast/backend';
@@ -85,7 +88,8 @@ export class Votes {
         steadyMs = Math.max(steadyMs, entry.vote?.signedAtMs ?? 0);
       }
     }
-    // Only the wall clock could tell how long the witness was down, so the steady time goes on from the last vote.
+    // Only the wall clock could tell us how long the witness was down, and it can jump, so steady
+    // time resumes from the last vote.
     votes.#steadyOffsetMs = steadyMs - clock.now();
     return votes;
   }
@@ -95,14 +99,17 @@ export class Votes {
     return Math.ceil(this.#signsFromMs - this.#options.clock.now());
   }
 
-  /** Returns the claims that may now be signed. Errors: those of `readRequest` and `admit`, `unavailable`, `no-space`. */
+  /**
+   * Records a vote and returns the claims that can now be signed. Throws `unavailable`, `no-space`,
+   * or any error from `readRequest` or `admit`.
+   */
   async vote(text: string): Promise<LeaseClaims> {
     const request = readRequest(text, this.#options.policy);
     const { waitMs } = this;
     if (waitMs > 0)
       throw new HoldfastError(
         'unavailable',
-        `this witness is new, and begins to sign in ${waitMs} ms`,
+        `This witness is new and will start signing in ${waitMs} ms.`,
       );
     await this.#change(request.claims, async (state, floor) => {
       const certifiedUntilMs = isSameGrant(state.vote, request.claims)
@@ -137,7 +144,7 @@ export class Votes {
     const aheadMs = this.#options.policy.aheadMs + waitMs;
     return new HoldfastError(
       'unavailable',
-      `its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it had signed: if the clock is right now, wait ${Math.ceil(waitMs / 1_000)} s, or restart witnesses, holders and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy`,
+      `Its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it signed. If the clock is now correct, wait ${Math.ceil(waitMs / 1_000)} s, or restart witnesses, holders, and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy.`,
     );
   }
 
@@ -169,7 +176,7 @@ export class Votes {
       if ((this.#counts.get(holder) ?? 0) >= locksMax) {
         throw new HoldfastError(
           'no-space',
-          `this holder has ${locksMax} recent locks here: wait until some have expired`,
+          `This witness already tracks ${locksMax} recent locks for this holder. Wait for some to expire.`,
         );
       }
       // The same token may be signed and forgotten before this write, which raises the floor.

@@ -1,4 +1,6 @@
-/** `holdfast witness run`: serves witnesses until a signal comes. */
+/**
+ * `holdfast witness run`: serves one or more witnesses until the process receives a stop signal.
+ */
 import { readdir } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { connect } from 'holdfast';
@@ -21,12 +23,12 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
   const { directories } = options;
   for (const name of ['share', 'listen'] as const) {
     if (options[name] && options[name].length !== directories.length)
-      throw invalidArgument(`give --${name} once for each directory`);
+      throw invalidArgument(`Pass --${name} once for each directory.`);
   }
   const policy = parsePolicy(`${readFile(options.policy)}`);
   if (policy.threshold && !options.share)
     throw invalidArgument(
-      'the policy has a threshold key: give the share of this witness with --share',
+      "The policy uses a threshold key. Pass this witness's share with --share.",
     );
   const tls = tlsFrom(options);
   const stopped = waitForStopSignal();
@@ -35,7 +37,7 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
     for (const [i, directory] of directories.entries()) {
       if ((await readdir(directory).catch(() => [])).length === 0)
         throw invalidArgument(
-          `found no witness in ${directory}: make one with holdfast witness create`,
+          `No witness was found in ${directory}. Create one with "holdfast witness create".`,
         );
       const locks = await connect(resolve(directory));
       closing.push(() => locks.close());
@@ -47,11 +49,11 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
         server,
         options.listen?.[i] ?? findAddress(witness, tls ? 'https:' : 'http:'),
       );
-      // Requests are safe to repeat, so the shutdown waits for no client.
+      // Clients can safely retry their requests, so shutdown doesn't wait for them.
       closing.push(() => server.close().closeAllConnections());
       const waitSeconds = Math.ceil(witness.votes.waitMs / 1_000);
       print(
-        `${witness.key.name} listens on ${address}${waitSeconds > 0 ? `, and begins to sign in ${waitSeconds} s` : ''}`,
+        `${witness.key.name} is listening on ${address}${waitSeconds > 0 ? ` and will start signing in ${waitSeconds} s` : ''}`,
       );
     }
     await stopped;
@@ -65,7 +67,7 @@ function findAddress({ policy, key }: Witness, protocol: 'http:' | 'https:'): st
   const { url = '' } = policy.witnesses.find((one) => one.key.text === key.text)!;
   if (!url.startsWith(protocol) || !URL.canParse(url)) {
     throw invalidArgument(
-      `the policy has no ${protocol}// URL of ${key.name}: use --cert and --key exactly for https, or --listen behind a proxy`,
+      `The policy doesn't list an ${protocol}// URL for ${key.name}. Pass --cert and --key for an https URL, and omit them for http. Behind a proxy, use --listen.`,
     );
   }
   const { hostname, port } = new URL(url);

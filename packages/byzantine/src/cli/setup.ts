@@ -1,4 +1,7 @@
-/** Writes the stores of witnesses, keys and shares. Nothing that exists is replaced. */
+/**
+ * Creates witness stores, secret keys, and threshold shares on disk. Never overwrites existing
+ * files.
+ */
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { chmod, readdir } from 'node:fs/promises';
@@ -43,7 +46,7 @@ export async function createStore(
 ): Promise<string> {
   checkKeyName(name);
   if (!/^https?:\/\/\S+$/.test(url) || !URL.canParse(url))
-    throw invalidArgument(`--url takes https://HOST:PORT or http://HOST:PORT, not ${url}`);
+    throw invalidArgument(`--url must be https://HOST:PORT or http://HOST:PORT, but got ${url}.`);
   await makeEmptyDirectory(directory);
   await using locks = await connect(resolve(directory));
   const { text } = await createWitness(locks.backend, { name, isFounder });
@@ -52,7 +55,7 @@ export async function createStore(
 
 /** Returns the public key. */
 export async function saveKey(file: string, name: string): Promise<string> {
-  if (existsSync(file)) throw invalidArgument(`${file} exists: name a new file`);
+  if (existsSync(file)) throw invalidArgument(`${file} already exists. Choose a new file name.`);
   const secret = generateSecretKey(name);
   await saveFile(file, [utf8(secret)]);
   return parseSecretKey(secret).text;
@@ -80,6 +83,6 @@ async function makeEmptyDirectory(path: string): Promise<void> {
     if ((await readdir(path)).length > 0) throw new Error('it is not empty');
     await chmod(path, 0o700);
   } catch (error) {
-    throw invalidArgument(`cannot use ${path} (${errorMessage(error)}): name a new directory`);
+    throw invalidArgument(`Can't use ${path} (${errorMessage(error)}). Choose a new directory.`);
   }
 }

@@ -1,4 +1,4 @@
-/** `holdfast witness verify`: checks a saved proof of file metadata. */
+/** `holdfast witness verify`: verifies a saved file metadata proof. */
 import { invalidArgument } from 'holdfast/backend';
 import { Command, printResult, readFile } from 'holdfast/internal';
 import { checkContent, findFile } from '../metadata/commit.ts';
@@ -6,22 +6,24 @@ import { MetadataLog } from '../metadata/log.ts';
 import { parsePolicy } from '../policy.ts';
 
 export const command = new Command('verify')
-  .description(`check a proof of file metadata
+  .description(`Verify a file metadata proof
 
   holdfast witness verify 42.proof --policy witnesses.policy --file 42.json --content orders/42.json
 
-A proof shows the content or the absence of a file at one commit. It is checked without a connection, so newer commits
-may exist: the output has the number and the time.`)
+A proof shows that a file had certain content, or didn't exist, as of one commit. The check runs offline, so newer commits
+may exist. The output shows the commit number and when each witness signed it.`)
   .argument('<proof>')
-  .requiredOption('--policy <file>', 'the logs and witnesses to trust (required)')
-  .requiredOption('--file <name>', 'the name of the file in the log (required)')
-  .option('--content <file>', 'what it must contain')
-  .option('--absent', 'it must not exist')
-  .option('--log <name>', 'the log, if the policy has several')
-  .option('--json', 'print the log, the commit, the file and the witnesses')
+  .requiredOption('--policy <file>', 'Trust the logs and witnesses in this policy file (required)')
+  .requiredOption('--file <name>', 'Look up this file name in the log (required)')
+  .option('--content <file>', 'Check that the certified content matches this local file')
+  .option('--absent', "Check that the file didn't exist")
+  .option('--log <name>', 'Select a log if the policy has several')
+  .option('--json', 'Print the log, commit, file, and witnesses as JSON')
   .handle(async ({ proof, policy, file, content, absent = false, log: name, json }) => {
     if (absent === (content !== undefined))
-      throw invalidArgument('say what the proof must show: either --content FILE or --absent');
+      throw invalidArgument(
+        'Specify what the proof must show by passing either --content FILE or --absent.',
+      );
     const log = MetadataLog.find(parsePolicy(`${readFile(policy)}`), name);
     const state = log.readState(`${readFile(proof)}`);
     checkContent(state, file, content === undefined ? undefined : readFile(content));

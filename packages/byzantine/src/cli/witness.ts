@@ -1,4 +1,7 @@
-/** `holdfast witness`: sets up and runs witnesses, which sign leases and checkpoints unless they contradict earlier ones. */
+/**
+ * `holdfast witness`: sets up and runs witnesses. A witness signs leases and checkpoints as long as
+ * they don't contradict what it signed earlier.
+ */
 
 import { Command, print, printDocument, repeated, wholeNumber } from 'holdfast/internal';
 import { REPLACEMENT_WAIT_MS } from '../admission/rules.ts';
@@ -9,41 +12,50 @@ import { command as verify } from './verify.ts';
 
 export const command = new Command(
   'witness',
-).description(`keep locks and file metadata safe while some servers lie
+).description(`Protect locks and file metadata from Byzantine servers
 
   holdfast witness trial ./trial`);
 
 command
-  .verb(
-    'trial',
-    'write four local witnesses, the key of a holder and a policy into a new directory',
-  )
+  .verb('trial', "Create four local witnesses, a holder's key, and a policy in a new directory")
   .argument('<directory>')
-  .option('--port <port>', 'the first of four ports', wholeNumber(1, 65_532), 8431 as number)
+  .option(
+    '--port <port>',
+    'Use four consecutive ports, starting with this one',
+    wholeNumber(1, 65_532),
+    8431 as number,
+  )
   .handle(async ({ directory, port }) => {
     const { stores, policy, key } = await writeTrial(directory, port);
     printDocument(`Start the witnesses:
   holdfast witness run ${stores.map(quote).join(' ')} --policy ${quote(policy)}
 Use them in a program:
   await openWitnesses(${JSON.stringify(policy)}, { key: ${JSON.stringify(key)} })
-This is only a trial: real witnesses need separate machines.`);
+This setup is only for trying things out. In production, run each witness on a separate machine.`);
     return 0;
   });
 
 command
   .verb(
     'create',
-    `make a witness in an empty directory, and print its line for the policy
+    `Create a witness in an empty directory and print its policy line
 
   holdfast witness create ./witness --name one --url https://one.example:8431 --founder
 
-The directory stores its key and what it has signed. Never copy it, and never restore it from a backup: a witness that
-forgets may sign twice. Unless it is a founder, it signs no lease for ${REPLACEMENT_WAIT_MS / 1_000} s after its first start.`,
+The directory holds the witness's key and a record of what it has signed. Never copy it or restore it from a backup, because
+a witness with an outdated record could sign conflicting requests. Unless you pass --founder, the witness waits
+${REPLACEMENT_WAIT_MS / 1_000} s after it first starts before it signs any leases.`,
   )
   .argument('<directory>')
-  .requiredOption('--name <name>', 'the name in its signatures (required)')
-  .requiredOption('--url <url>', 'its address for holders (required)')
-  .option('--founder', 'the group is new; never use this for a witness that replaces another')
+  .requiredOption(
+    '--name <name>',
+    "Set the name that appears in the witness's signatures (required)",
+  )
+  .requiredOption('--url <url>', 'Set the URL that holders use to reach the witness (required)')
+  .option(
+    '--founder',
+    'Start signing immediately (only for a new group, never when replacing a witness)',
+  )
   .handle(async ({ directory, name, url, founder }) =>
     succeedWith(await createStore(directory, { name, url, isFounder: founder })),
   );
@@ -51,43 +63,54 @@ forgets may sign twice. Unless it is a founder, it signs no lease for ${REPLACEM
 command
   .verb(
     'key',
-    `save a new secret key for a holder or a log, and print its public key for the policy
+    `Generate a secret key for a holder or log, and print the public key for the policy
 
   holdfast witness key bob.key --name bob`,
   )
   .argument('<file>')
-  .requiredOption('--name <name>', 'the name of the holder or log (required)')
+  .requiredOption('--name <name>', 'Set the name of the holder or log (required)')
   .handle(async ({ file, name }) => succeedWith(await saveKey(file, name)));
 
 command
   .verb(
     'run',
-    `run a witness, or several for a trial
+    `Run a witness, or several for a trial
 
   holdfast witness run ./witness --policy witnesses.policy --cert one.crt --key one.key
 
-It reads the policy once, so restart it after a change.`,
+The witness only reads the policy at startup, so restart it after you change the policy.`,
   )
   .argument('<directories...>')
-  .requiredOption('--policy <file>', 'the witnesses, holders and logs (required)')
-  .option('--share <file>', 'its share of the threshold key', repeated)
-  .option('--listen <host:port>', 'its address (default: that of its URL in the policy)', repeated)
-  .option('--cert <file>', 'use TLS with this certificate')
-  .option('--key <file>', 'the key of the certificate')
+  .requiredOption(
+    '--policy <file>',
+    'Read the witnesses, holders, and logs from this policy file (required)',
+  )
+  .option(
+    '--share <file>',
+    "Read the witness's share of the threshold key from this file",
+    repeated,
+  )
+  .option(
+    '--listen <host:port>',
+    "Listen on this address (default: from the witness's URL in the policy)",
+    repeated,
+  )
+  .option('--cert <file>', 'Use TLS with this certificate')
+  .option('--key <file>', "Read the certificate's private key from this file")
   .handle(runWitnesses);
 
 command
   .verb(
     'deal',
-    `make a threshold key, with which certificates have one signature instead of a list
+    `Generate a threshold key, so that certificates carry one signature instead of a list
 
   holdfast witness deal witnesses.policy --save ./shares
 
-Prints its line for the policy, and saves a share for each witness. Copy each share to its witness only, then delete
-the directory: enough of them can forge any certificate.`,
+This command prints the key's policy line and saves one share of the key for each witness. Copy each share only to its own
+witness and then delete the directory, because anyone with enough shares can forge any certificate.`,
   )
   .argument('<policy>')
-  .requiredOption('--save <dir>', 'a new directory for the shares (required)')
+  .requiredOption('--save <dir>', 'Save the shares in this new directory (required)')
   .handle(async ({ policy, save }) => succeedWith(await saveShares(policy, save)));
 
 command.addCommand(sequencer).addCommand(verify);

@@ -1,4 +1,7 @@
-/** Reads and commits through a sequencer. It believes only proofs: not even an error of the sequencer says what has happened. */
+/**
+ * Reads and commits file metadata through a sequencer. The sequencer isn't trusted, so only proofs
+ * count. Even an error response doesn't tell us whether a commit was applied.
+ */
 
 import { HoldfastError } from 'holdfast';
 import { abortError, systemRandom, withOutcome } from 'holdfast/backend';
@@ -43,7 +46,7 @@ export async function readFresh(call: Call, keys?: readonly string[]): Promise<S
   if (number < atLeast) {
     throw new HoldfastError(
       'invalid-proof',
-      `the sequencer shows commit ${number}, but the witnesses know commit ${atLeast}`,
+      `The sequencer returned commit ${number}, but the witnesses have already seen commit ${atLeast}.`,
     );
   }
   if (heads.some((head) => head.number < number)) await askForHeads(call, state.head);
@@ -78,7 +81,7 @@ export async function commitChanges(
         const answer = await askSequencer(call, { commit });
         if (answer.head.number > number && readMark(answer.trie, holder).digest !== previous)
           return answer;
-        throw new HoldfastError('unavailable', 'it has not certified the commit');
+        throw new HoldfastError('unavailable', "The commit hasn't been certified.");
       });
       const mark = readMark(state.trie, holder);
       if (mark.digest === hashCommit(commit)) break;
@@ -86,7 +89,7 @@ export async function commitChanges(
       if (isInDoubt)
         throw new HoldfastError(
           'stale-token',
-          `a later commit under "${holder.lock}" hides whether this one was applied`,
+          `Can't tell whether this commit was applied, because a later commit was made under lock "${holder.lock}".`,
         );
     }
     holder.atLeast = state.head.number;
@@ -119,14 +122,14 @@ async function askSequencer(
   } catch (error) {
     throw new HoldfastError(
       'invalid-proof',
-      `the answer of the sequencer is wrong: ${errorMessage(error)}`,
+      `The sequencer's response is invalid: ${errorMessage(error)}`,
     );
   }
 }
 
 /** Repeats a request until the call ends. A wrong proof is reported at once. */
 async function retry<T>({ group, signal }: Call, party: string, ask: () => Promise<T>): Promise<T> {
-  let why = 'no answer came in time';
+  let why = 'The request timed out.';
   for (let attempt = 0; !signal.aborted; attempt++) {
     try {
       return await ask();
@@ -142,6 +145,6 @@ async function retry<T>({ group, signal }: Call, party: string, ask: () => Promi
     ).catch(() => {});
   }
   if (HoldfastError.is(signal.reason, 'unavailable'))
-    throw new HoldfastError('unavailable', `${party}: ${why}`);
+    throw new HoldfastError('unavailable', `The request to ${party} failed: ${why}`);
   throw abortError(signal, 'rejected');
 }

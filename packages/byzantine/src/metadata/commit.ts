@@ -1,11 +1,13 @@
 /**
- * The rules of a commit, which the holder, the sequencer and each witness apply. The trie has two kinds of leaves:
+ * The rules for a valid commit, which the holder, the sequencer, and every witness apply. The trie
+ * has two kinds of leaves:
  *
  *   file/PATH   SIZE SHA256
- *   mark/LOCK   TOKEN GRANT-KEY DIGEST PREVIOUS, of the last commit under that lock
+ *   mark/LOCK   TOKEN GRANT-KEY DIGEST PREVIOUS, from the last commit under that lock
  *
- * A holder signs the digest of the previous commit under its lock. So a commit lands at most once, never after another
- * one of that lock, and commits of different locks do not disturb each other.
+ * A holder's signature covers the digest of the previous commit under its lock. As a result, a
+ * commit is applied at most once, and never if another commit under that lock got there first.
+ * Commits under different locks don't conflict.
  */
 
 import { createHash } from 'node:crypto';
@@ -87,13 +89,13 @@ export async function readCommit(
     (one) => typeof one === 'string',
   );
   if (!areTexts || !Array.isArray(changes) || !changes.every(isChange)) {
-    throw invalidArgument('this is not a signed commit');
+    throw invalidArgument('This is not a signed commit.');
   }
   const commit = { origin, previous, nonce, changes, certificate, signature };
   const writer = await certificates.verify(certificate);
   if (writer.isSigned(signedBytes(commit), fromBase64url(signature) ?? EMPTY))
     return { commit, writer };
-  throw new HoldfastError('invalid-proof', 'the key of the grant has not signed this commit');
+  throw new HoldfastError('invalid-proof', "This commit wasn't signed with the grant's key.");
 }
 
 function isChange(change: unknown): boolean {
@@ -104,7 +106,10 @@ function isChange(change: unknown): boolean {
   );
 }
 
-/** Returns the updates of the trie. Errors: `stale-token`, and those of `checkPaths`. */
+/**
+ * Validates a commit and returns its trie updates. Throws `stale-token` or any error from
+ * `checkPaths`.
+ */
 export function acceptCommit(
   log: MetadataLog,
   { trie }: State,
@@ -114,7 +119,7 @@ export function acceptCommit(
   if (origin !== log.origin || previous !== readMark(trie, writer).digest) {
     throw new HoldfastError(
       'stale-token',
-      `this does not follow the last commit under "${writer.lock}" in ${log.origin}`,
+      `This commit doesn't follow the last commit under "${writer.lock}" in ${log.origin}.`,
     );
   }
   const paths = changes.map(([path]) => path);
@@ -139,7 +144,9 @@ export function checkPaths(
   paths: readonly string[],
 ): void {
   if (paths.length > CHANGES_MAX || new Set(paths.map(fileKey)).size < paths.length) {
-    throw invalidArgument(`a commit changes at most ${CHANGES_MAX} files, and each of them once`);
+    throw invalidArgument(
+      `A commit can change at most ${CHANGES_MAX} files, and can't list the same file twice.`,
+    );
   }
   const foreign = paths.find(
     (path) => lockOfPath({ lock: line.lock, kind: 'lock' }, path) !== lock,
@@ -147,7 +154,7 @@ export function checkPaths(
   if (foreign === undefined && matchesLock(line.lock, lock)) return;
   throw new HoldfastError(
     'wrong-lock',
-    `"${lock}" does not protect ${foreign ?? 'these files'}: the policy says "${line.lock}"`,
+    `Lock "${lock}" doesn't protect ${foreign ?? 'these files'}. The policy's lock pattern is "${line.lock}".`,
   );
 }
 
@@ -156,10 +163,14 @@ export function checkMark(trie: Trie, writer: Writer): void {
   const { lock, token } = writer;
   const { token: mark, key } = readMark(trie, writer);
   if (token > mark || (token === mark && key === writer.key)) return;
-  throw new HoldfastError('stale-token', `"${lock}" has a newer holder, with token ${mark}`, {
-    token,
-    mark,
-  });
+  throw new HoldfastError(
+    'stale-token',
+    `Stale fencing token ${token}: this resource has already seen token ${mark} from a newer lock holder. Acquire the lock again before retrying.`,
+    {
+      token,
+      mark,
+    },
+  );
 }
 
 export function readMark(
@@ -181,14 +192,14 @@ export function fileKey(path: string): string {
     typeof path === 'string' && path.isWellFormed() && Buffer.byteLength(path) <= PATH_BYTES_MAX;
   if (isText && !/\p{Cc}|(^|\/)\.{0,2}(\/|$)/u.test(path)) return FILE + path;
   throw invalidArgument(
-    `path: expected a name such as eu/42.json, of at most ${PATH_BYTES_MAX} bytes`,
+    `path must be a normalized relative path, such as eu/42.json, and at most ${PATH_BYTES_MAX} bytes long.`,
   );
 }
 
 /** Returns the value of a file's leaf. Errors: `invalid-argument`. */
 export function hashContent(data: Uint8Array | string): string {
   if (typeof data !== 'string' && !ArrayBuffer.isView(data))
-    throw invalidArgument('data: expected text or bytes');
+    throw invalidArgument('data must be a string or a Uint8Array.');
   return `${Buffer.byteLength(data)} ${createHash('sha256').update(data).digest('hex')}`;
 }
 
@@ -200,10 +211,10 @@ export function checkContent(
 ): void {
   const certified = lookUp(trie, fileKey(path));
   if (certified === (data === undefined ? undefined : hashContent(data))) return;
-  const present = data === undefined ? 'exists' : 'has another content';
+  const present = data === undefined ? 'exists' : 'has different content';
   throw new HoldfastError(
     'invalid-proof',
-    `${path} ${certified ? present : 'does not exist'} at commit ${head.number}`,
+    `${path} ${certified ? present : 'does not exist'} at commit ${head.number}.`,
   );
 }
 

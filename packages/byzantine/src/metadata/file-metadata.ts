@@ -2,6 +2,6 @@
 export interface FileMetadata {
   readonly path: string;
   readonly sizeBytes: number;
-  /** The hash of the content, in hex. */
+  /** The SHA-256 hash of the file's content, in hex. */
   readonly sha256: string;
 }

@@ -1,4 +1,7 @@
-/** Holders, sequencers and witnesses in one process. `prove witnesses` has more attacks. */
+/**
+ * Tests the metadata guard with holders, sequencers, and witnesses in one process.
+ * `prove witnesses` covers more attacks.
+ */
 import { expect, onTestFinished, test } from 'vitest';
 import { filesLine, propose } from '../../../../test/support/metadata.ts';
 import { startLocalGroup } from '../../../../test/support/witnesses.ts';
@@ -60,7 +63,7 @@ test('readers see commits and deletions with one witness down, and no garbage st
     expect(await files.stat('42.pdf')).toBeUndefined();
   });
   expect(await orders.list()).toMatchObject([{ path: '42.json', sizeBytes: 4 }]);
-  await expect(orders.verify('42.json', 'unpaid')).rejects.toThrow('has another content');
+  await expect(orders.verify('42.json', 'unpaid')).rejects.toThrow('has different content');
   await expect(orders.verify('42.json', undefined)).rejects.toThrow('exists');
   await expect(orders.verify('42.pdf', '')).rejects.toThrow('does not exist');
   // The file, its mark, and the progress.
@@ -188,7 +191,7 @@ test('parallel work under one grant takes turns', async () => {
   expect(commits).toBe(8);
 });
 
-test('a holder goes on with a sequencer that has stood by', async () => {
+test('a holder can continue with a standby sequencer', async () => {
   const { locks, witnesses, sequencer, open } = await start();
   const sequencers = [sequencer, new LogSequencer(locks, witnesses, key)];
   await sequencers[1]!.load();
@@ -216,7 +219,7 @@ test('a commit that a later one hides is not signed again, and ends its handle',
   await orders.verify('42.json', 'second');
 });
 
-test('an old state is refused, also with the old answers of the witnesses', async () => {
+test('rejects an outdated state even if old witness responses are replayed', async () => {
   const { group, sequencer, open, record } = await start();
   const answers = new Map<string, string>();
   await record('unpaid');
@@ -227,7 +230,7 @@ test('an old state is refused, also with the old answers of the witnesses', asyn
   await reader.verify('42.json', 'unpaid');
   group.network = group.deliver;
   await record('paid');
-  await expect(reader.stat('42.json')).rejects.toThrow('the witnesses know commit 4');
+  await expect(reader.stat('42.json')).rejects.toThrow('the witnesses have already seen commit 4');
   group.network = async ({ to }) => new Response(answers.get(to));
   await expect(reader.stat('42.json', { waitTimeout: 200 })).rejects.toMatchObject({
     code: 'unavailable',
@@ -272,7 +275,7 @@ test('a witness signs one valid commit for each number, and a refusal changes no
   }
 });
 
-test('a successor log includes a commit that was certified but not stored, and shuts out the old sequencer', async () => {
+test('a successor log includes a commit that was certified but not stored, and fences off the old sequencer', async () => {
   const { group, locks, witnesses, sequencer, open, record, log } = await start();
   const giveUp = new AbortController();
   const guard = await open(async (request) => {
@@ -291,7 +294,7 @@ test('a successor log includes a commit that was certified but not stored, and s
     '42.json',
     'paid',
   );
-  await expect(sequencer.load()).rejects.toThrow('use the newest policy');
+  await expect(sequencer.load()).rejects.toThrow('Use the newest policy');
 });
 
 test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {

@@ -1,4 +1,7 @@
-/** Certified sizes and hashes of files, in the shape of a guard. The contents may be on any server. */
+/**
+ * A guard that has witnesses certify file sizes and hashes. The files themselves can be stored on
+ * any server.
+ */
 
 import { type Grant, HoldfastError, type WaitOptions, type Witnesses } from 'holdfast';
 import { compareText, invalidArgument, parseDuration } from 'holdfast/backend';
@@ -35,49 +38,77 @@ const WAIT_MS = 30_000;
 /** A list of all files comes in one answer. */
 const RESPONSE_BYTES_MAX = 2 ** 27;
 
-/** @beta */
+/** Options for {@link guardMetadata}. @beta */
 export interface MetadataOptions extends Pick<GuardOptions, 'locks'> {
+  /** The witnesses returned by `openWitnesses`. */
   readonly witnesses: Witnesses;
-  /** The name of the log, if the policy has several. */
+  /** The name of the metadata log to use. Required if the policy lists more than one. */
   readonly log?: string | undefined;
 }
 
-/** The files that a grant protects. After an error with an unknown outcome, all further calls fail with that error. @beta */
+/**
+ * Reads and updates the certified metadata for the files that your lock protects. If a call fails
+ * with an unknown outcome, every later call on this object throws the same error.
+ * @beta
+ */
 export interface CertifiedFiles {
+  /** Returns a file's certified size and hash, or `undefined` if the file doesn't exist. */
   stat(path: string): Promise<FileMetadata | undefined>;
-  /** Throws `invalid-proof` unless this is the content. `undefined` stands for a file that does not exist. */
+  /**
+   * Checks `data` against the file's certified size and hash, and throws `invalid-proof` if they
+   * don't match. Pass `undefined` to check that the file doesn't exist.
+   */
   verify(path: string, data: Uint8Array | string | undefined): Promise<void>;
-  /** Certifies the size and the hash. It does not store the content. */
+  /** Certifies the size and hash of `data`. You still need to store the content yourself. */
   record(path: string, data: Uint8Array | string): Promise<void>;
+  /** Removes a file's certified metadata. This doesn't delete the file itself. */
   delete(path: string): Promise<void>;
-  /** Applies up to 32 changes, or none. `null` deletes. */
+  /** Applies up to 32 changes atomically. Set `data` to `null` to remove a file's metadata. */
   commit(
     changes: readonly { readonly path: string; readonly data: Uint8Array | string | null }[],
   ): Promise<void>;
 }
 
 /**
- * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `waitTimeout` is given.
- * Errors: `invalid-proof` for a lie, `unavailable`.
+ * A guard for file metadata that's certified by witnesses. You can read without holding a lock, and
+ * reads always reflect every acknowledged commit.
+ *
+ * Each read or commit times out after 30 seconds unless you set `waitTimeout`. Throws
+ * `invalid-proof` if a response is forged or outdated, and `unavailable` on a timeout.
  * @beta
  */
 export interface MetadataGuard extends Guard<CertifiedFiles> {
+  /** Returns a file's certified size and hash, or `undefined` if the file doesn't exist. */
   stat(path: string, options?: WaitOptions): Promise<FileMetadata | undefined>;
+  /**
+   * Checks `data` against the file's certified size and hash, and throws `invalid-proof` if they
+   * don't match. Pass `undefined` to check that the file doesn't exist.
+   */
   verify(path: string, data: Uint8Array | string | undefined, options?: WaitOptions): Promise<void>;
-  /** All files, sorted by path. */
+  /** Returns the metadata for every file, sorted by path. */
   list(options?: WaitOptions): Promise<FileMetadata[]>;
-  /** Returns a proof for `holdfast witness verify`. A proof of absence reveals the metadata of one other name. */
+  /**
+   * Returns a proof that you can check offline with `holdfast witness verify`. If the file doesn't
+   * exist, the proof reveals the metadata of one other entry in the log.
+   */
   prove(path: string, options?: WaitOptions): Promise<string>;
 }
 
 type RunCall = <T>(callback: (call: Call) => Promise<T>) => Promise<T>;
 
-/** `sequencer` is the URL of `holdfast witness sequencer run`. Errors: `invalid-argument`. @beta */
+/**
+ * Creates a guard that has witnesses certify file sizes and hashes, so you can detect outdated or
+ * forged content. `sequencer` is the URL of a server started with `holdfast witness sequencer run`.
+ *
+ * Throws `invalid-argument` if the URL or options are invalid, or if the policy doesn't list the
+ * log.
+ * @beta
+ */
 export function guardMetadata(
   sequencer: string | URL,
   options: MetadataOptions,
 ): Promise<MetadataGuard>;
-/** Tests pass a sequencer of their own process. @internal */
+/** Lets tests pass an in-process sequencer. @internal */
 export function guardMetadata(
   sequencer: Sequencer,
   options: MetadataOptions,
@@ -94,7 +125,7 @@ export async function guardMetadata(
   const within =
     ({ waitTimeout = WAIT_MS, signal: given }: WaitOptions): RunCall =>
     async (callback) => {
-      const late = new HoldfastError('unavailable', 'no answer came in time');
+      const late = new HoldfastError('unavailable', 'The request timed out.');
       const waitMs = parseDuration(waitTimeout, 'waitTimeout') || TRY_TIMEOUT_MS;
       const { signal, unlink } = abortAfter(group.clock, waitMs, late, given, closing.signal);
       return await callback({
@@ -118,7 +149,7 @@ export async function guardMetadata(
       await within(entry)((call) => holder.queue.next(() => commitChanges(call, holder, [])));
       return createHandle(holder, scope, within(entry));
     },
-    close: async () => closing.abort(new HoldfastError('closed', 'the guard has been closed')),
+    close: async () => closing.abort(new HoldfastError('closed', 'The guard has been closed.')),
   });
   return {
     ...guard,
@@ -141,7 +172,9 @@ function connectSequencer(
   if (typeof (sequencer as Sequencer)?.handle === 'function')
     return async (request) => (sequencer as Sequencer).handle(request);
   if (!/^https?:\/\//.test(`${sequencer}`))
-    throw invalidArgument('sequencer: expected the URL of `holdfast witness sequencer run`');
+    throw invalidArgument(
+      'sequencer must be the HTTP or HTTPS URL of a server started with `holdfast witness sequencer run`.',
+    );
   return (body, signal) =>
     postText(`${sequencer}`, body, { fetch, signal, bytesMax: RESPONSE_BYTES_MAX });
 }
@@ -155,12 +188,15 @@ async function verifyHolder(
   if (!certification)
     throw new HoldfastError(
       'invalid-token',
-      'expected a grant that this process holds with the option `witnesses`',
+      'This guard requires a lock certified by witnesses. Acquire the lock in this process with the `witnesses` option.',
     );
   const { lock, token, key } = await witnesses.verify(certification.certificate);
   if (wanted === undefined || wanted === lock)
     return { lock, token, key, certification, atLeast: 0, queue: new SerialQueue() };
-  throw new HoldfastError('wrong-lock', `the grant is of "${lock}", not of "${wanted}"`);
+  throw new HoldfastError(
+    'wrong-lock',
+    `The grant is for lock "${lock}", but this call requires "${wanted}".`,
+  );
 }
 
 function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): CertifiedFiles {
@@ -185,7 +221,7 @@ function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): Certi
   };
   const commit: CertifiedFiles['commit'] = async (wanted) => {
     if (!Array.isArray(wanted))
-      throw invalidArgument('commit: expected a list such as [{ path, data }]');
+      throw invalidArgument('commit() expects an array such as [{ path, data }].');
     const changes = wanted.map(
       (one): Update => [one?.path, one?.data === null ? null : hashContent(one?.data)],
     );

@@ -1,4 +1,7 @@
-/** The leaves of a trie as records of a backend, one for each. Sequencers and witnesses store them in this way. */
+/**
+ * Stores a trie in a backend, with one record per leaf. Both sequencers and witnesses use this
+ * format.
+ */
 
 import type { StoredRecord } from 'holdfast';
 import { type Change, type Page, type PrefixQuery, readPages } from 'holdfast/backend';

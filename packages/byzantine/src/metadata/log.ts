@@ -1,6 +1,7 @@
 /**
- * A log of file metadata. Entry n is the root of the trie after commit n, and the cosigned checkpoint of size n is the
- * certificate of that commit. The proof of the last entry is enough to append the next, so older entries are not kept.
+ * A file metadata log. Entry n is the trie's root after commit n, and the cosigned checkpoint of
+ * size n certifies that commit. Appending only requires the last entry's proof, so we don't keep
+ * older entries.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -66,39 +67,52 @@ export class MetadataLog {
       .filter(({ line, origin }) => [undefined, line.key.name, origin].includes(name));
     if (!log)
       throw invalidArgument(
-        `the policy has no line "files" for ${name ?? 'a log'}: see holdfast witness sequencer start`,
+        `The policy has no "files" line for ${name ?? 'any log'}. Generate one with "holdfast witness sequencer start".`,
       );
-    if (another) throw invalidArgument('the policy has several lines "files": name the log');
+    if (another)
+      throw invalidArgument(
+        'The policy has several "files" lines. Choose a log with the `log` option or --log.',
+      );
     if (log.line.id === computeId(log.line, policy)) return log;
     throw invalidArgument(
-      `the witnesses or the line of ${log.line.key.name} have changed: see holdfast witness sequencer continue`,
+      `The witnesses or the "files" line for ${log.line.key.name} changed. Generate a new line with "holdfast witness sequencer continue".`,
     );
   }
 
   /** Errors: `invalid-proof`, `invalid-argument`. */
   readHead(given: unknown): Head {
     if (typeof given !== 'string')
-      throw new HoldfastError('invalid-proof', 'this is not a proof of file metadata');
+      throw new HoldfastError('invalid-proof', 'This is not a file metadata proof.');
     if (given === '') return { number: 0, root: this.line.root, text: '', cosignatures: [] };
     if (given === this.#lastRead?.text) return this.#lastRead;
     const { extra = EMPTY, index, hashes, checkpoint } = parseProofFile(given);
     const { origin, size, note } = checkpoint;
     if (origin !== this.origin)
-      throw new HoldfastError('invalid-proof', `this checkpoint is not of the log ${this.origin}`);
+      throw new HoldfastError(
+        'invalid-proof',
+        `This checkpoint doesn't belong to the log ${this.origin}.`,
+      );
     const signed = verifyCheckpoint(checkpoint, this.line.key, this.policy);
     const last = { leaf: hashLeaf(extra), index, hashes };
     if (index !== size - 1 || !isIncluded(last.leaf, index, checkpoint, hashes)) {
-      throw new HoldfastError('invalid-proof', `this is not the root of commit ${size}`);
+      throw new HoldfastError(
+        'invalid-proof',
+        `The root in this proof is not the root of commit ${size}.`,
+      );
     }
     const root = text(extra);
-    // Unknown signatures are dropped, or a stranger could make a head too long to pass on.
+    // Drop unknown signatures. Otherwise, an attacker could pad a head until it's too long to
+    // forward.
     const lines = signed.map(({ line }) => line);
     const written = writeHead({ root, last, checkpoint: note.text }, lines);
     this.#lastRead = { number: size, root, last, text: written, cosignatures: signed.slice(1) };
     return this.#lastRead;
   }
 
-  /** Reads JSON with a `head` and a `proof`. The state is certified, but may be old. Errors: those of `readHead`. */
+  /**
+   * Parses JSON containing a `head` and a `proof`. The state is certified, but may be outdated.
+   * Throws the same errors as `readHead`.
+   */
   readState(json: string): State {
     const given = parseObject(json);
     const head = this.readHead(given?.head);

@@ -1,8 +1,10 @@
 /**
- * Copies a trie in parts. The receiver begins with the hash of the root, which is one *gap*. It fills each gap with a node
- * of that hash, from an older trie or from any part that it has received. So a sender can add nothing false.
+ * Copies a trie in parts. The receiver starts with only the root hash. A hash whose node is missing
+ * is called a *gap*, and the receiver fills each gap with a matching node from an older trie or a
+ * received part. Because the hash has to match, a sender can't inject false data.
  *
- * A path names a gap by the sides that lead to it. In `[0, [1, a, HASH], c]`, the gap has the path `01`.
+ * A gap's path lists the branch sides that lead to it. In `[0, [1, a, HASH], c]`, the gap's path is
+ * `01`.
  */
 import {
   hashTrie,

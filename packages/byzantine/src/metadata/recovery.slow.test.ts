@@ -1,4 +1,4 @@
-/** Sequencers that have lost commits, and logs that have ended. */
+/** Tests recovery when a sequencer loses commits or a log is replaced by a successor. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -96,13 +96,13 @@ test('votes for a commit that the sequencer has lost stop the log, and its succe
   group.network = (sent) =>
     sent.path === '/sign-commit' && sent.to > 'b' ? down() : group.deliver(sent);
   await expect(orders.withLock('orders/2', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'too few',
+    'Too few',
   );
   group.network = group.deliver;
   const store = await newStore();
   const stuck = await open(store);
   await expect(stuck.withLock('orders/3', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'see holdfast witness sequencer continue',
+    'Recover with "holdfast witness sequencer continue"',
   );
   const policy = await continueLog();
   await group.restart(policy);
@@ -131,7 +131,7 @@ test.each([
   expect(await (await open(await newStore())).list()).toEqual(certified);
 });
 
-test('a witness that has missed commits signs only when it has their files, and keeps no garbage', async () => {
+test("a witness that missed commits signs only once it has their files, and doesn't keep garbage", async () => {
   const { group, open, stop, orders } = await start();
   await record(orders, 'old');
   stop('a');
@@ -176,7 +176,7 @@ test('a witness that has missed commits signs again, although commits are faster
 });
 
 test.each(['its own store', 'a backup', 'an empty store'])(
-  'a successor that leaves out an acknowledged commit is refused, with a sequencer on %s',
+  'rejects a successor that omits an acknowledged commit, with a sequencer on %s',
   async (from) => {
     const { group, store, open, continueLog, stop, orders } = await start();
     await record(orders, '1', 'unpaid');
@@ -211,7 +211,7 @@ test('a witness with a commit that was never acknowledged joins a successor once
       ? down()
       : group.deliver(sent);
   await expect(orders.withLock('orders/2', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'too few',
+    'Too few',
   );
   await group.restart(policy);
   group.network = group.deliver;
@@ -239,7 +239,7 @@ test('a sequencer on a backup drops an old proposal of a holder that has been re
 });
 
 test.each(['/head', '/get-leaves'])(
-  'an empty sequencer of a successor is unavailable while witnesses do not answer %s',
+  "a successor's empty sequencer is unavailable while witnesses don't respond to %s",
   async (path) => {
     const { group, open, continueLog, orders } = await start();
     await record(orders, '1');
@@ -261,7 +261,7 @@ test('a witness gives the files to no stranger', async () => {
   expect((await group.deliver({ to: 'a', path: '/get-leaves', body })).status).toBe(403);
 });
 
-test('an ended log does not pass as current, also if witnesses get the old policy back', async () => {
+test("a replaced log isn't accepted as current, even if the witnesses' old policy is restored", async () => {
   const { group, store, open, continueLog, orders } = await start();
   await record(orders, '42', 'unpaid');
   const policy = await continueLog();
@@ -269,13 +269,13 @@ test('an ended log does not pass as current, also if witnesses get the old polic
   await orders.verify('42', 'unpaid');
   await group.restart(policy);
   await record(await open(await newStore(store), policy), '42', 'paid');
-  const ended = { code: 'invalid-proof', message: expect.stringContaining('has ended') };
+  const ended = { code: 'invalid-proof', message: expect.stringContaining('has been replaced') };
   await expect(orders.verify('42', 'unpaid')).rejects.toMatchObject(ended);
   expect(await continueLog()).toBe(policy);
   await group.restart();
   await expect(orders.verify('42', 'unpaid')).rejects.toMatchObject(ended);
   await expect(orders.withLock('orders/42', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'has ended',
+    'has been replaced',
   );
   // The network asks as `sequencer continue` does, but the answers sign that request.
   group.network = (sent) =>
@@ -283,5 +283,7 @@ test('an ended log does not pass as current, also if witnesses get the old polic
       ...sent,
       body: JSON.stringify({ ...JSON.parse(sent.body), mayHaveEnded: true }),
     });
-  await expect(orders.verify('42', 'unpaid', { waitTimeout: '2s' })).rejects.toThrow('not signed');
+  await expect(orders.verify('42', 'unpaid', { waitTimeout: '2s' })).rejects.toThrow(
+    "isn't signed",
+  );
 });

@@ -1,6 +1,7 @@
 /**
- * What a witness keeps of a log: the newest head, one copy of the leaves, and the updates of its last vote. It votes only
- * if it has all leaves, so each certified state can be rebuilt from any of its honest signers (ADR 213).
+ * A witness's copy of a log: the latest head, the leaves, and the updates it last voted for. A
+ * witness only votes when it has every leaf, so a certified state can be rebuilt from any honest
+ * witness that signed it (ADR 213).
  */
 
 import { HoldfastError, type StoredRecord } from 'holdfast';
@@ -44,7 +45,7 @@ export function headKey(origin: string): string {
 function endedError(): HoldfastError {
   return new HoldfastError(
     'stale-token',
-    'this log has ended or has not begun: restart witnesses, sequencer, holders and readers with the newest policy',
+    "This log has been replaced or hasn't started yet. Restart the witnesses, sequencer, holders, and readers with the newest policy.",
   );
 }
 
@@ -72,7 +73,9 @@ export class Replica {
     this.#lastCommitKey = `witness/last-commit/${hashJson(log.line.key.name)}`;
   }
 
-  /** Errors: `stale-token` unless the policy has this log, and those of `MetadataLog.find`. */
+  /**
+   * Throws `stale-token` if the policy doesn't list this log, or any error from `MetadataLog.find`.
+   */
   static create(store: SignerStore, policy: Policy, origin: unknown): Replica {
     if (!policy.files.some(({ key, id }) => origin === `${key.name}/${id}`)) throw endedError();
     return new Replica(store, MetadataLog.find(policy, `${origin}`));
@@ -84,21 +87,26 @@ export class Replica {
     await this.#ensureNoCommitIsSkipped();
   }
 
-  /** A vote for a successor ends a log for good, also if the witness gets its old policy back. */
+  /**
+   * Voting for a successor retires a log permanently, even if the witness's old policy is restored.
+   */
   async #ensureNotEnded(): Promise<void> {
     const vote = await this.#readVote();
     if (vote && vote.origin !== this.log.origin && vote.generation >= this.log.line.generation)
       throw endedError();
   }
 
-  /** A quorum has stored each acknowledged commit, so a successor that starts before one gets no quorum. */
+  /**
+   * Every acknowledged commit is stored by a quorum, so a successor log that omits one can't reach
+   * a quorum.
+   */
   async #ensureNoCommitIsSkipped(): Promise<void> {
     const { last } = await this.#readLastCommit();
     const { generation } = this.log.line;
     if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
       throw new HoldfastError(
         'stale-token',
-        `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness sequencer continue with the old policy`,
+        `This log leaves out commit ${last.number} of the previous log. Run "holdfast witness sequencer continue" again with the old policy.`,
       );
   }
 
@@ -132,12 +140,12 @@ export class Replica {
       if (newest.number > state.head.number && newest.root !== hashTrie(trie))
         throw new HoldfastError(
           'stale-token',
-          `it has seen another commit, with the number ${newest.number}`,
+          `This witness has already seen a different commit (number ${newest.number}).`,
         );
       if (hashTrie(copy.trie) !== newest.root)
         throw new HoldfastError(
           'unavailable',
-          'it has missed commits, and waits for the sequencer to send their files',
+          'This witness has missed commits and is waiting for the sequencer to send their metadata.',
         );
       const { origin, line } = this.log;
       const vote: Vote = { origin, generation: line.generation, updates };
@@ -156,7 +164,10 @@ export class Replica {
   find(root: unknown): Promise<Trie> {
     return this.#inTurn(async ({ trie, voted }) => {
       for (const one of [trie, voted]) if (hashTrie(one) === root) return one;
-      throw new HoldfastError('unavailable', 'it has the files of another commit');
+      throw new HoldfastError(
+        'unavailable',
+        'This witness has the metadata for a different commit.',
+      );
     });
   }
 

@@ -1,9 +1,10 @@
 /**
- * The sequencer orders the commits of a log and serves proofs. It has the trie in memory. Its backend has one record for
- * each leaf and one for its progress, so commits leave no garbage.
+ * The sequencer orders a log's commits and serves proofs. It keeps the trie in memory and stores
+ * one backend record per leaf, plus one for its progress, so commits don't leave garbage behind.
  *
- * A proposal is stored by compare-and-set before a witness sees it. So sequencers that share a backend never split the
- * votes, and each completes what another has begun. A sequencer whose store has lost commits gets the leaves from the witnesses.
+ * Each proposal is stored with compare-and-set before any witness sees it. That way, sequencers
+ * that share a backend never split the vote, and any of them can finish a commit that another
+ * started. If the store loses commits, the sequencer recovers the leaves from the witnesses.
  */
 
 import { HoldfastError, type LockClient, type StoredRecord, type Witnesses } from 'holdfast';
@@ -26,7 +27,7 @@ const WAITING_MAX = 1_000;
 
 /** @beta */
 export interface Sequencer {
-  /** Answers a request of `guardMetadata`, over any transport. */
+  /** Handles a request from `guardMetadata`, regardless of the transport. */
   handle(request: string): Promise<string>;
 }
 
@@ -59,15 +60,21 @@ interface Stored {
   readonly progress: Progress | undefined;
 }
 
-/** Keeps a log in the backend of `locks`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
+/**
+ * Opens a sequencer that stores its log in the backend behind `locks`, and runs until `locks` is
+ * closed. Throws `invalid-argument`, `unsupported`, or any error from `load`.
+ */
 export async function openSequencer(
   locks: LockClient,
   options: SequencerOptions,
 ): Promise<Sequencer> {
   checkOptions(options, { witnesses: true, key: true });
-  if (!locks?.context) throw invalidArgument('locks: expected the result of `await connect(…)`');
+  if (!locks?.context) throw invalidArgument('locks must be the result of `await connect(…)`.');
   if (!locks.backend.properties.allowsPermanentRecords)
-    throw new HoldfastError('unsupported', 'a sequencer needs a backend that loses no writes');
+    throw new HoldfastError(
+      'unsupported',
+      "A sequencer requires a backend that can't lose writes. Use a directory, for example.",
+    );
   const sequencer = new LogSequencer(
     locks,
     requireGroup(options.witnesses),
@@ -98,7 +105,7 @@ export class LogSequencer implements Sequencer {
     this.#prefix = `${locks.context.namespace}sequencer/${hashJson(key.name)}/`;
     this.#supplier = new LeafSupplier(this.#link, () => this.#state!);
     if (this.#log.line.key.text !== key.text)
-      throw invalidArgument(`the policy has another key for ${key.name}`);
+      throw invalidArgument(`The policy lists a different key for ${key.name}.`);
   }
 
   get #link(): Link {
@@ -114,7 +121,7 @@ export class LogSequencer implements Sequencer {
       keys.length <= CHANGES_MAX &&
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
-      throw invalidArgument('this is not a request for a sequencer');
+      throw invalidArgument('This is not a valid sequencer request.');
     if (!this.#state || this.#state.head.number < atLeast)
       await this.#inTurn(async () => {
         await this.#catchUp();
@@ -142,7 +149,7 @@ export class LogSequencer implements Sequencer {
         const proposal = { ...before, commit, signature: signNote(checkpoint, this.#key) };
         // A stored proposal that the witnesses refuse would stop the log.
         if (Buffer.byteLength(JSON.stringify(proposal)) > BODY_BYTES_MAX)
-          throw invalidArgument('this commit is too large: split it');
+          throw invalidArgument('This commit is too large. Split it into smaller commits.');
         await this.#save(stored, { head: head.text, pending: { proposal, updates } });
         await this.#catchUp();
       }
@@ -152,7 +159,10 @@ export class LogSequencer implements Sequencer {
 
   async #inTurn<T>(work: () => Promise<T>): Promise<T> {
     if (this.#waiting >= WAITING_MAX)
-      throw new HoldfastError('resource-exhausted', 'too many requests are waiting');
+      throw new HoldfastError(
+        'resource-exhausted',
+        'Too many requests are waiting. Try again later.',
+      );
     this.#waiting++;
     return await this.#queue.next(work).finally(() => this.#waiting--);
   }
@@ -179,7 +189,7 @@ export class LogSequencer implements Sequencer {
         if (!HoldfastError.is(error, 'stale-token')) throw error;
         throw new HoldfastError(
           'stale-token',
-          `witnesses have voted for a commit that this store has lost, see holdfast witness sequencer continue: ${error.message}`,
+          `The witnesses voted for a commit that this store has lost. Recover with "holdfast witness sequencer continue". Cause: ${error.message}`,
         );
       }
     }
@@ -242,7 +252,7 @@ export class LogSequencer implements Sequencer {
     if (progress?.origin === this.#log.origin) return this.#log.readHead(progress.head);
     if (!progress || progress.generation < this.#log.line.generation) return this.#log.readHead('');
     throw invalidArgument(
-      `this store belongs to the log ${progress.origin}: use the newest policy`,
+      `This store belongs to the log ${progress.origin}. Use the newest policy.`,
     );
   }
 

@@ -1,6 +1,7 @@
 /**
- * Both sides of the requests that copy leaves. With `put-leaves` a sequencer brings a witness up to date. With `get-leaves` a
- * sequencer replaces what its store has lost. The key of the log signs both, so that a stranger cannot list the files.
+ * The client and server sides of the requests that copy leaves. A sequencer sends `put-leaves` to
+ * bring a witness up to date, and `get-leaves` to recover what its own store lost. Both are signed
+ * with the log's key, so outsiders can't use them to list the files.
  */
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
@@ -49,7 +50,10 @@ export class LeafSupplier {
     }
   }
 
-  /** Begins again if the log has moved on meanwhile. The witness keeps the parts that still fit. */
+  /**
+   * Starts over if the log advanced during the transfer. The witness keeps the parts that still
+   * apply.
+   */
   async #supply(witness: KnownWitness): Promise<void> {
     for (let state: State | undefined; state?.head.root !== this.#readState().head.root; ) {
       state = this.#readState();
@@ -91,7 +95,7 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
       const [asked] = gaps;
       gaps = listGaps(trie);
       if (gaps[0] === asked)
-        throw new HoldfastError('invalid-proof', 'its files are not the certified ones');
+        throw new HoldfastError('invalid-proof', "Its metadata doesn't match the certified root.");
     }
     return trie;
   };
@@ -102,7 +106,10 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
     const reasons = (error as AggregateError).errors.map(
       (one, i) => `${witnesses[i]!.name}: ${errorMessage(one)}`,
     );
-    throw new HoldfastError('unavailable', `no witness has sent the files (${reasons.join('; ')})`);
+    throw new HoldfastError(
+      'unavailable',
+      `No witness sent the file metadata (${reasons.map((one) => one.replace(/\.$/, '')).join('; ')}).`,
+    );
   } finally {
     controller.abort();
     unlink();
@@ -124,7 +131,7 @@ async function post(link: Link, witness: KnownWitness, [path, fields]: readonly 
   );
 }
 
-/** Errors: `permission-denied`, and those of `replicaOf`. */
+/** Throws `permission-denied` if the signature is invalid, or any error from `replicaOf`. */
 function readRequest(witness: Witness, path: string, request: string) {
   const [encoded = '', json = ''] = request.split('\n', 2);
   const fields = parseObject(json) ?? {};
@@ -132,7 +139,7 @@ function readRequest(witness: Witness, path: string, request: string) {
   const signed = signedBytes(witness.key.text, path, json);
   if (verify(null, signed, replica.log.line.key.key, fromBase64url(encoded) ?? EMPTY))
     return { replica, fields };
-  throw new HoldfastError('permission-denied', 'the key of the log has not signed this');
+  throw new HoldfastError('permission-denied', "The request wasn't signed with the log's key.");
 }
 
 function signedBytes(witnessKey: string, path: string, json: string): Bytes {

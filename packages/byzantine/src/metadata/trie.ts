@@ -1,9 +1,11 @@
 /**
- * An immutable Merkle trie in which the SHA-256 of a key determines its place, so one root allows one value for each key.
+ * An immutable Merkle trie. A key's SHA-256 hash determines its position, so a given root can only
+ * prove one value for each key.
  *
- * A branch names the first bit in which the places below it differ. With a = 001…, b = 011… and c = 1…, the trie is
- * `[0, [1, a, b], c]`. A proof is the same trie with hashes instead of the parts that do not matter. So
- * `[0, [1, a, HASH], HASH]` shows the value of a. It also shows that d = 000… is absent, because its path ends at a.
+ * Each branch records the first bit where the positions below it differ. With a = 001…, b = 011…,
+ * and c = 1…, the trie is `[0, [1, a, b], c]`. A proof is the same trie with the irrelevant
+ * subtrees replaced by their hashes. For example, `[0, [1, a, HASH], HASH]` proves a's value. It
+ * also proves that d = 000… is absent, because d's path ends at a.
  */
 import { createHash } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
@@ -109,7 +111,7 @@ export function writeProof(trie: Trie, keys?: readonly string[]): Proof {
 export function readProof(proof: unknown, root: string): Trie {
   const trie = proof === null ? null : readNode(proof);
   if (hashTrie(trie) === root) return trie;
-  throw new HoldfastError('invalid-proof', 'the proof does not lead to the certified root');
+  throw new HoldfastError('invalid-proof', "The proof doesn't match the certified root.");
 }
 
 /** Checks the form only. Errors: `invalid-proof`. */
@@ -121,7 +123,7 @@ export function readNode(proof: unknown, parentBit = -1): Node {
   if (Number.isInteger(first) && first > parentBit && first < BITS) {
     return { bit: first, children: [readNode(second, first), readNode(third, first)] };
   }
-  throw new HoldfastError('invalid-proof', 'the proof is damaged');
+  throw new HoldfastError('invalid-proof', 'The proof is malformed.');
 }
 
 function findLeaf(trie: Node, place: Buffer): Leaf {
@@ -131,7 +133,7 @@ function findLeaf(trie: Node, place: Buffer): Leaf {
 
 function expand(node: Node): Leaf | Branch {
   if (typeof node !== 'string') return node;
-  throw new HoldfastError('invalid-proof', 'the proof leaves out what was asked for');
+  throw new HoldfastError('invalid-proof', "The proof doesn't cover the requested entry.");
 }
 
 function placeOf(key: string): Buffer {

@@ -1,7 +1,9 @@
 /**
- * Both sides of the requests that certify commits. With `sign-commit` witnesses check a commit and cosign it. With `head`
- * they store and return the newest certified commit. Two quorums share an honest witness, so a reader finds every head that
- * a quorum has stored, and learns that a log has ended once its successor has a commit.
+ * The client and server sides of the requests that certify commits. `sign-commit` asks a witness to
+ * check and cosign a commit, and `head` asks it to store and return the latest certified commit.
+ *
+ * Any two quorums share an honest witness, so a reader finds every head that a quorum has stored.
+ * For the same reason, a reader learns that a log was replaced once its successor has a commit.
  */
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
@@ -29,11 +31,13 @@ export interface Proposal {
   readonly head: string;
   readonly proof: Proof;
   readonly commit: Commit;
-  /** The sequencer's signature line for the new checkpoint. Without it, a stranger could split the votes. */
+  /**
+   * The sequencer's signature line for the new checkpoint. Without it, anyone could split the vote.
+   */
   readonly signature: string;
 }
 
-/** Errors: those of `askWitnesses`. */
+/** Asks a quorum to cosign a commit. Throws the same errors as `askWitnesses`. */
 export async function certifyCommit(
   log: MetadataLog,
   { proposal, draft }: { readonly proposal: Proposal; readonly draft: DraftHead },
@@ -63,7 +67,7 @@ export async function handleSignCommit(witness: Witness, request: string): Promi
     if (!last || last.size < next.size || last.note.text === draft.checkpoint) return;
     throw new HoldfastError(
       'stale-token',
-      `it has signed another commit, with the number ${last.size}`,
+      `This witness has already signed a different commit (number ${last.size}).`,
     );
   };
   return await replica.vote({ state, updates, trie }, (changes) =>
@@ -75,7 +79,7 @@ function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierK
   // Further lines could change the text of the note.
   const isLine = typeof line === 'string' && /^.+$/.test(line);
   if (isLine && verifyNote(parseNote(`${checkpoint}\n${line}\n`), [key]).length > 0) return line;
-  throw new HoldfastError('invalid-proof', `${key.name} has not signed this commit`);
+  throw new HoldfastError('invalid-proof', `${key.name} hasn't signed this commit.`);
 }
 
 interface HeadOptions {
@@ -85,8 +89,9 @@ interface HeadOptions {
 }
 
 /**
- * Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`, where
- * `stale-token` means that the log has ended, or leaves out a commit of its predecessor.
+ * Returns a quorum's heads, newest first. None is older than `offered`. Throws the same errors as
+ * `askWitnesses`. Here, `stale-token` means that the log was replaced or is missing a commit from
+ * its predecessor.
  */
 export async function exchangeHeads(
   log: MetadataLog,
@@ -107,7 +112,7 @@ export async function exchangeHeads(
       verify(null, signedBytes(request, answer?.head), key.key, signature) &&
       log.readHead(answer?.head);
     if (head && head.number >= (offered?.number ?? 0)) return head;
-    throw new HoldfastError('invalid-proof', 'its answer is old or not signed');
+    throw new HoldfastError('invalid-proof', "Its response is outdated or isn't signed.");
   };
   return (await askWitnesses(log.policy, ask, options)).toSorted((a, b) => b.number - a.number);
 }
@@ -115,7 +120,7 @@ export async function exchangeHeads(
 export async function handleHead(witness: Witness, request: string): Promise<string> {
   const { origin, head, mayHaveEnded } = parseObject(request) ?? {};
   if (typeof origin !== 'string')
-    throw invalidArgument('this is not a request for the head of a log');
+    throw invalidArgument("This is not a valid request for a log's head.");
   if (mayHaveEnded !== true) {
     const replica = witness.replicaOf(origin);
     await (head ? replica.receive(replica.log.readHead(head), []) : replica.ensureCurrent());

@@ -1,13 +1,13 @@
 /**
- * Calculates with BLS12-381 in a thread of its own, because one check takes about 20 ms. Only this thread loads the library
- * (`@noble/curves`), at the first calculation.
+ * Runs BLS12-381 operations in a worker thread, because one verification takes about 20 ms. Only
+ * the worker loads `@noble/curves`, and not until the first operation.
  */
 import { createRequire } from 'node:module';
 import { Worker } from 'node:worker_threads';
 import { HoldfastError } from 'holdfast';
 import { type Bytes, type Deferred, deferred } from 'holdfast/internal';
 
-/** Calculations that may wait for the thread. Further ones are refused. */
+/** How many operations can wait for the thread before new ones are rejected. */
 const WAITING_MAX = 1_000;
 
 /** The share of one witness in a secret or a signature. `place` is where the polynomial was evaluated. */
@@ -95,7 +95,10 @@ export async function calculate<Name extends keyof Calculations>(
   input: Parameters<Calculations[Name]>[0],
 ): Promise<ReturnType<Calculations[Name]> | undefined> {
   if (waiting.length >= WAITING_MAX) {
-    throw new HoldfastError('resource-exhausted', 'too many signatures at once; try again later');
+    throw new HoldfastError(
+      'resource-exhausted',
+      'Too many signatures are waiting to be processed. Try again later.',
+    );
   }
   const result = deferred<unknown>();
   thread ??= startThread();
@@ -117,7 +120,9 @@ function startThread(): Worker {
     thread = undefined;
     const unanswered = waiting;
     waiting = [];
-    const error = new HoldfastError('internal', 'the thread for signatures failed', { cause });
+    const error = new HoldfastError('internal', 'The threshold signature thread failed.', {
+      cause,
+    });
     for (const { reject } of unanswered) reject(error);
   });
   return worker;
@@ -129,7 +134,7 @@ function libraryPath(): string {
     return createRequire(import.meta.url ?? __filename).resolve('@noble/curves/bls12-381.js');
   } catch (cause) {
     const text =
-      'threshold signatures need the package "@noble/curves" beside your bundle (npm install @noble/curves)';
+      'Threshold signatures require the "@noble/curves" package alongside your bundle. Run "npm install @noble/curves".';
     throw new HoldfastError('unsupported', text, { cause });
   }
 }

@@ -1,4 +1,7 @@
-/** The public key of threshold certificates (`threshold.ts`), as it stands in a policy file. */
+/**
+ * Reads and writes the public key for threshold certificates (see `threshold.ts`) in the policy
+ * file format.
+ */
 
 import { createHash } from 'node:crypto';
 import { invalidArgument } from 'holdfast/backend';
@@ -25,7 +28,7 @@ export function parseThresholdKey(text: string): ThresholdKey {
     return { text, coefficients, needed };
   }
   throw invalidArgument(
-    'the threshold key is damaged: copy the whole line of holdfast witness deal',
+    'The threshold key is malformed. Copy the entire line printed by "holdfast witness deal".',
   );
 }
 

@@ -1,4 +1,4 @@
-/** Certificates with one signature. */
+/** Tests certificates that carry a single threshold signature. */
 
 import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, expect, test, vi } from 'vitest';
@@ -55,15 +55,15 @@ test('a guard with the threshold key also accepts a list of signatures', async (
   expect(await group.open().verify(await certify(list))).toMatchObject({ lock: `${locks}` });
 });
 
-test('a signature holds for its own claims only, and a stranger causes no slow check', async () => {
+test("a signature is only valid for its own claims, and outsiders can't trigger a slow check", async () => {
   const claims = await group.open().verify(await certify());
   const other = Buffer.from((await certify()).split('.')[2]!, 'base64url').subarray(0, 48);
   using checks = vi.spyOn(Worker.prototype, 'postMessage');
   for (const forged of [writeCertificate(claims, [other]), endorse(claims, other, group.keys.bob)])
-    await expect(group.open().verify(forged)).rejects.toThrow('too few witnesses');
+    await expect(group.open().verify(forged)).rejects.toThrow('Too few witnesses');
   expect(checks).not.toHaveBeenCalled();
   await expect(group.open().verify(endorse(claims, other, group.keys.alice))).rejects.toThrow(
-    'too few witnesses',
+    'Too few witnesses',
   );
   expect(checks).toHaveBeenCalledTimes(1);
 });
@@ -97,7 +97,7 @@ test('two of four shares make no signature; control: with a threshold of two the
 test('shares that are forged or copied are refused, and their witnesses named', async () => {
   letLie({ a: junk, b: copied });
   await expect(certify()).rejects.toThrow(
-    'a: its signature does not hold; b: its signature does not hold)',
+    'a: Its signature is invalid; b: Its signature is invalid)',
   );
 });
 
@@ -107,12 +107,12 @@ test.each([junk, copied])('one wrong share does not prevent a certificate', asyn
 });
 
 test.each([
-  ['is no share file', () => 'threshold x', 'is no share'],
-  ['lacks a member', () => '{}', 'is no share'],
+  ['is no share file', () => 'threshold x', 'is not a share file'],
+  ['lacks a member', () => '{}', 'is not a share file'],
   ['belongs to another witness', () => files[1]!, 'is for the witness b'],
-  ['has another secret', () => exchange('secret'), 'does not belong to its threshold key'],
+  ['has another secret', () => exchange('secret'), "doesn't match its threshold key"],
   ['has a damaged secret', () => files[0]!.replace(/"secret":".*"/, '"secret":"A"'), 'belong'],
-  ['has a damaged key', () => files[0]!.replace('"threshold":"', '"threshold":"0'), 'is damaged'],
+  ['has a damaged key', () => files[0]!.replace('"threshold":"', '"threshold":"0'), 'is malformed'],
 ])('a share that %s is refused', async (_, file, why) => {
   const started = readShare(file(), group.members[0]!.key);
   await expect(started).rejects.toMatchObject({ code: 'invalid-argument' });
@@ -132,7 +132,7 @@ test('a threshold key that is damaged, or for another number of witnesses, is re
   const { key } = group.members[0]!;
   const other = await dealShares([key], 1);
   const text = `${list}\nthreshold ${other.key}`;
-  expect(() => group.open(undefined, text)).toThrow('needs 1 witnesses, and the policy 3');
-  await expect(dealShares([key, key], 1)).rejects.toThrow('that of another');
-  await expect(dealShares([{ ...key, id: 0 }], 1)).rejects.toThrow('the id 0');
+  expect(() => group.open(undefined, text)).toThrow('needs 1 witnesses, but the policy requires 3');
+  await expect(dealShares([key, key], 1)).rejects.toThrow('the same as another');
+  await expect(dealShares([{ ...key, id: 0 }], 1)).rejects.toThrow('key ID is 0');
 });

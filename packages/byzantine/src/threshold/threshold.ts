@@ -1,8 +1,11 @@
 /**
- * Certificates with one signature for one public key, in place of a list. The key is a polynomial over the scalars of
- * BLS12-381. The secret of each witness is the value of the polynomial at the id of that witness's own key (its
- * `place`). The witness signs a share with this secret. Enough shares combine to a signature by the value at 0, which
- * no witness knows.
+ * Threshold certificates, which replace the list of signatures with one signature under one public
+ * key.
+ *
+ * The key is a polynomial over the BLS12-381 scalar field. Each witness's secret is the
+ * polynomial's value at that witness's key ID (its `place`), and the witness uses it to produce a
+ * signature share. Enough shares combine into a signature under the value at 0, which no witness
+ * knows.
  */
 
 import { invalidArgument } from 'holdfast/backend';
@@ -32,7 +35,9 @@ export async function dealShares(
   const places = witnesses.map(({ id }) => id);
   // A witness with id 0 would get the secret of the whole key. Two witnesses with equal ids would get the same share.
   if (new Set([0, ...places]).size <= places.length) {
-    throw invalidArgument('a witness has the id 0 or that of another one: start it anew');
+    throw invalidArgument(
+      "A witness's key ID is 0 or the same as another witness's. Create that witness again to get a new key.",
+    );
   }
   const { key, secrets } = (await calculate('deal', { needed, places }))!;
   const threshold = writeThresholdKey(key);
@@ -51,17 +56,19 @@ export async function readShare(
 ): Promise<Bytes> {
   const { witness, threshold, secret } = parseShareFile(file);
   if (witness !== own.text) {
-    throw invalidArgument(`this share is for the witness ${witness}, and this one is ${own.text}`);
+    throw invalidArgument(
+      `This share is for the witness ${witness}, but this witness is ${own.text}.`,
+    );
   }
   if (inPolicy && inPolicy.text !== threshold)
     throw invalidArgument(
-      'the policy has another threshold key: use the share that was dealt with it',
+      "The policy has a different threshold key than this share. Use the share that was generated with the policy's key.",
     );
   const key = parseThresholdKey(threshold);
   const bytes = fromBase64url(secret) ?? EMPTY;
   const probe = { text: 'probe', signature: await signShare('probe', bytes) };
   if (await verifyThreshold(key, probe, own.id)) return bytes;
-  throw invalidArgument('this share does not belong to its threshold key: copy the file again');
+  throw invalidArgument("This share doesn't match its threshold key. Copy the file again.");
 }
 
 function parseShareFile(file: string): ShareFile {
@@ -73,7 +80,7 @@ function parseShareFile(file: string): ShareFile {
   } catch {
     // Reported below.
   }
-  throw invalidArgument('this is no share: name a file that holdfast witness deal has written');
+  throw invalidArgument('This is not a share file. Use a file created by "holdfast witness deal".');
 }
 
 export async function signShare(text: string, secret: Bytes): Promise<Bytes> {

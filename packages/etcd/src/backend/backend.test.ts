@@ -1,4 +1,7 @@
-/** Faults between the adapter and its store, which the conformance suite cannot make, and the cost of its requests. */
+/**
+ * Tests how many requests the adapter sends, and injects faults between the adapter and its store
+ * that the conformance suite can't produce.
+ */
 
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { turn } from '../../../../test/support/waiting.ts';
@@ -190,7 +193,7 @@ test('64 cycles at once take two transactions, and use the same keys each time',
 });
 
 test.each([8, 200])(
-  'a hand-over among %i waiters is two writes, and reads no queue',
+  "a handoff among %i waiters takes two writes and doesn't read the queue",
   async (length) => {
     const { backend, sent } = await setUp();
     // With a running clock, the log of a long wait would read the queue.

@@ -1,6 +1,7 @@
 /**
- * The backend for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
- * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and an epoch has a number.
+ * The lock backend for etcd and Holdfast servers. It maps the backend contract onto keys, leases,
+ * and watches. A session is a lease, a lock's queue is the set of keys under its name (see
+ * `data/keys.ts`), a fencing token is a revision, and an epoch is identified by a number.
  */
 
 import {
@@ -175,7 +176,7 @@ class EtcdBackend implements Backend {
     if (!tokenSigner)
       throw new HoldfastError(
         'unsupported',
-        `"${name}": etcd cannot sign tokens; use a Holdfast server`,
+        `Can't sign the token for "${name}" because etcd doesn't support signed tokens. Use a Holdfast server instead.`,
       );
     const key =
       this.#sessions.get(id)?.session.findHeld(hold)?.key ??
@@ -185,7 +186,7 @@ class EtcdBackend implements Backend {
       request &&
       (await tokenSigner.signToken(request, { signal }).catch(ignore('lease-not-found')));
     if (!signedToken)
-      throw new HoldfastError('lock-lost', `"${name}" is not held with token ${token}`);
+      throw new HoldfastError('lock-lost', `Lock "${name}" is not held with token ${token}.`);
     return signedToken;
   }
 

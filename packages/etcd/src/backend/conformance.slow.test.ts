@@ -1,4 +1,6 @@
-/** The conformance suite on the adapter: over a store in memory, a Holdfast server, and a real etcd. */
+/**
+ * Runs the backend conformance suite against an in-memory store, a Holdfast server, and real etcd.
+ */
 
 import { ManualClock } from 'holdfast/testing';
 import { type BackendFixture, backendSuite } from 'holdfast/testing/suites';

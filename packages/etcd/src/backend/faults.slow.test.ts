@@ -1,4 +1,4 @@
-/** Primitives on a real etcd over a network that loses, duplicates and delays messages. */
+/** Tests the primitives on real etcd over a network that drops, duplicates, and delays messages. */
 
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -58,7 +58,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await within(backend.status(), 'the answer');
   });
 
-  it(`locks exclude, tokens rise and nothing counts twice on a bad network (seed ${seed})`, async () => {
+  it(`locks stay exclusive, tokens increase, and nothing counts twice on a bad network (seed ${seed})`, async () => {
     const tokens: number[] = [];
     let inside = 0;
     let most = 0;

@@ -1,4 +1,4 @@
-/** Locks whose name is also the beginning of the keys of other data. */
+/** Tests locks whose name is also a key prefix for unrelated data. */
 
 import { expect, it, onTestFinished } from 'vitest';
 import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
@@ -117,8 +117,9 @@ it('the values of data whose keys look like lock requests are not read', async (
   expect(kv.bytes).toBeLessThan(200_000);
 });
 
-it('a try succeeds above more keys than a comparison may visit', async () => {
-  // On a busy machine, reading thousands of keys takes longer than a try may.
+it('a non-waiting acquire succeeds when its prefix has more keys than a comparison can visit', async () => {
+  // On a busy machine, reading thousands of keys would exceed the timeout for a non-waiting
+  // acquire.
   const { kv, connect } = await setUp({ clock: clockWithoutTimeouts });
   for (let i = 0; i < 110; i++) {
     const put = (_: unknown, j: number) =>

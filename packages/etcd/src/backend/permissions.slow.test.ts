@@ -1,4 +1,7 @@
-/** Older releases of etcd do not check permissions in nested transactions, and batches must not get around them that way. */
+/**
+ * Older etcd releases don't check permissions inside nested transactions. Tests that our batches
+ * don't bypass permissions as a result.
+ */
 import { expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { startEtcd } from '../../../../test/support/servers/etcd.ts';

@@ -1,4 +1,7 @@
-/** The primitive suite on real etcd: every case on one member, those of the core on three. */
+/**
+ * Runs the primitive suite on real etcd. Every case runs on a single member, and the core cases
+ * also run on a three-member cluster.
+ */
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { primitiveCases } from '../../../../test/suites/primitives/cases.ts';
 import { advanceRealTime } from '../../../../test/suites/primitives/real-time.ts';

@@ -1,6 +1,7 @@
 /**
- * A map for ids that clients choose. V8 hashes numbers and bigints without a seed, so a client could pick ids with one
- * hash, and each lookup in a plain `Map` would then compare all of them. Strings are hashed with a random seed.
+ * A map for client-chosen IDs that resists hash flooding. V8 hashes numbers and bigints without a
+ * seed, so a client could pick colliding IDs and make every lookup in a plain `Map` scan all of
+ * them. Strings are safe because V8 hashes them with a random seed.
  */
 export class IdMap<K extends bigint | number, V> {
   readonly #values = new Map<string, V>();

@@ -1,7 +1,9 @@
 /**
- * A queue between a producer that never waits and one consumer that iterates. The producer limits its size.
+ * An async queue with a producer that never waits and a single consumer that iterates. The producer
+ * is responsible for limiting its size.
  *
- * After `end` or `fail` the consumer still gets the queued items. Then its iteration ends or throws.
+ * After `end` or `fail`, the consumer still receives the queued items before its iteration finishes
+ * or throws.
  */
 import { type Deferred, deferred } from 'holdfast/internal';
 

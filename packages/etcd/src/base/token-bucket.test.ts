@@ -9,7 +9,7 @@ test('never allows more than its burst and rate', () => {
   expect(passed).toBeLessThanOrEqual(1_010);
 });
 
-test('allows exactly its burst, also after a long pause or added tokens', () => {
+test('allows exactly its burst, even after a long pause or added tokens', () => {
   const bucket = new TokenBucket({ burst: 2, perSecond: 1 });
   const takeThree = (now: number): boolean[] => [0, 1, 2].map(() => bucket.take(now));
   expect(takeThree(0)).toEqual([true, true, false]);

@@ -1,4 +1,4 @@
-/** Limits rates. */
+/** A token bucket rate limiter. */
 
 /** A rate limit: `burst` events at once, `perSecond` in the long run. */
 export interface Rate {

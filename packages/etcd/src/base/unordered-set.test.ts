@@ -25,7 +25,7 @@ test('agrees with a Set under any order of additions and removals', () => {
   );
 });
 
-test('an iteration visits items that are deleted meanwhile, once', () => {
+test('items that are deleted during an iteration are still visited once', () => {
   const unorderedSet = new UnorderedSet<Indexed & { readonly name: string }>();
   for (const name of ['a', 'b', 'c']) unorderedSet.add({ name });
   const seen: string[] = [];

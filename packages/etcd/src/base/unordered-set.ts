@@ -1,7 +1,8 @@
 /**
- * An unordered set with O(1) `add` and `delete` that produces no garbage. A JavaScript `Set` often replaces its
- * table under heavy churn. A discarded table in the old generation refers to its successors, so their deleted items
- * stay in memory until a full garbage collection.
+ * An unordered set with O(1) `add` and `delete` that doesn't create garbage. Under heavy churn, a
+ * JavaScript `Set` keeps replacing its internal table. A discarded table in the old generation
+ * still points to its successors, which keeps their deleted items in memory until a full garbage
+ * collection.
  */
 export interface Indexed {
   /** The index in the set. Only the set uses it. */

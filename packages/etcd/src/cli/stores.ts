@@ -1,4 +1,7 @@
-/** What `holdfast store backup`, `copy`, `doctor` and their like do with the store of a server. The library's `cli/etcd-package.ts` describes each function. */
+/**
+ * Lets commands such as `holdfast store backup`, `store copy`, and `doctor` work with a server's
+ * store. Each function is documented in the library's `cli/etcd-package.ts`.
+ */
 
 import { type Backend, HoldfastError } from 'holdfast';
 import { systemClock } from 'holdfast/backend';
@@ -60,14 +63,17 @@ export async function* backUp(url: string): AsyncGenerator<Uint8Array> {
 
 function adviseUrl(error: unknown): never {
   if (!HoldfastError.is(error, 'store-in-use')) throw error;
-  const text = `${error.message}, or pass the etcd:// URL of that server as --from`;
+  const text = `${error.message} To back up a running server, pass its etcd:// URL as --from instead.`;
   throw new HoldfastError('store-in-use', text, error.details);
 }
 
 export async function rotateSigningKeys(url: string, options: { readonly discard: boolean }) {
   await using kv = await openServerKv(url);
   if (!kv.tokenSigner)
-    throw new HoldfastError('unsupported', `${url} has no such keys: name a Holdfast server`);
+    throw new HoldfastError(
+      'unsupported',
+      `${url} doesn't have signing keys. Use a Holdfast server's URL instead.`,
+    );
   return await kv.tokenSigner.rotate(options);
 }
 

@@ -1,4 +1,7 @@
-/** Lets tokens go on from the clock, after a loss of data that the kv could not notice. */
+/**
+ * Moves fencing tokens ahead based on the clock, to recover from data loss that the kv couldn't
+ * detect.
+ */
 
 import type { Token } from 'holdfast';
 import { epochNumberByClock, revisionByClock } from 'holdfast/internal';

@@ -1,4 +1,4 @@
-/** How a client finds the backend ID. */
+/** Tests how a client finds the backend ID. */
 
 import { expect, it } from 'vitest';
 import { connect } from '../../../holdfast/src/client/client.ts';

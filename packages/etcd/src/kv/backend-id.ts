@@ -1,9 +1,10 @@
 /**
- * The name that identifies a backend to guards.
+ * The backend ID, which tells guards which backend issued a fencing token.
  *
- * Tokens of different backends cannot be compared. A store that was created by mistake, as in the wrong
- * folder, has higher tokens than the real one and would fence it out. So each store has a random name, every
- * grant contains it, and a guard refuses the grants of another backend. Copies and backups keep the name.
+ * Tokens from different backends can't be compared. A store created by mistake, for example in the
+ * wrong directory, would issue higher tokens than the real store and fence off its holders. To
+ * prevent that, each store has a random ID, every grant includes it, and guards reject grants from
+ * any other backend. Copies and backups keep the same ID.
  */
 
 import type { Random } from 'holdfast/backend';

@@ -1,16 +1,21 @@
 /**
- * The key-value contract, for the server and the etcd backend: eleven operations on a revisioned store.
+ * The key-value contract that the server and the etcd backend build on: eleven operations on a
+ * store with revisions.
  *
- * The data model is that of etcd. Each committed change gets the next revision. Keys have a create revision,
- * a mod revision, a version and a lease. Transactions compare, and then run one of two branches. Watches
- * resume from any revision that is not compacted. `packages/etcd/test/kv` checks this contract.
+ * It follows etcd's data model. Each committed change gets the next revision. A key has a create
+ * revision, a mod revision, a version, and a lease. A transaction evaluates its comparisons and
+ * then runs one of two branches. A watch can resume from any revision that hasn't been compacted.
+ * The suite in `packages/etcd/test/kv` verifies this contract.
  *
- * Rules for all operations:
- * - An acknowledged change is durable. No answer, read or event shows a change that a power cut could undo.
+ * These rules apply to every operation:
+ * - An acknowledged change is durable. No response, read, or event exposes a change that a power
+ *   failure could undo.
  * - Reads are linearizable unless the request sets `serializable`.
- * - Failures are `HoldfastError`s. With `outcome: 'rejected'` nothing changed. With `'unknown'` the change may
- *   have happened: the answer was lost, the deadline passed, or the caller aborted a request in progress.
- * - A store never repeats a write with an unknown outcome. The etcd backend does, because it can check it first.
+ * - Failures are `HoldfastError`s. `outcome: 'rejected'` means that nothing changed. `'unknown'`
+ *   means that the change may have happened, because the response was lost, the deadline passed, or
+ *   the caller aborted a request in progress.
+ * - A store never retries a write whose outcome is unknown. The etcd backend does, because it can
+ *   first check whether the write was applied.
  */
 
 import { HoldfastError, type Token } from 'holdfast';
@@ -38,7 +43,7 @@ export type OnRetry = (error: HoldfastError) => void;
 /** The refusal of a call with `onlyIfCheap`. Compare it by identity. */
 export const TOO_COSTLY: HoldfastError = new HoldfastError(
   'resource-exhausted',
-  'the call is too costly for onlyIfCheap; repeat it without this option',
+  'This call is too expensive for onlyIfCheap. Retry without that option.',
 );
 
 export interface CallOptions {
@@ -57,7 +62,10 @@ export interface CallOptions {
 }
 
 export interface WatchOptions extends Pick<CallOptions, 'signal'> {
-  /** Watches of different groups do not wait for each other's events. On etcd, each group has a stream of its own. */
+  /**
+   * Watches in different groups don't wait for each other's events. On etcd, each group gets a
+   * separate stream.
+   */
   readonly group?: string | undefined;
 }
 
@@ -87,7 +95,7 @@ export interface Capabilities {
   readonly leaseTtlMsStep: number;
   /** Longer keys are refused with `key-too-large`. A zero byte counts twice. */
   readonly keyBytesMax: number;
-  /** Larger requests are refused with `request-too-large`. */
+  /** Larger requests are rejected with `request-too-large`. */
   readonly requestBytesMax: number;
   /** More operations in one transaction are refused with `too-many-operations`. */
   readonly operationsMax: number;
@@ -105,10 +113,10 @@ export interface Kv extends AsyncDisposable {
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResult>;
 
   /**
-   * Compares, and then runs one branch atomically, in one revision. A single put or delete is a
-   * transaction with one operation. Errors: those of `range`, and `lease-not-found`,
-   * `key-not-found`, `value-provided`, `lease-provided`, `duplicate-key`, `too-many-operations`,
-   * `request-too-large`, `key-too-large`, `no-space`.
+   * Evaluates the comparisons and then runs one branch atomically, in one revision. A single put or
+   * delete is a transaction with one operation. Throws the same errors as `range`, plus
+   * `lease-not-found`, `key-not-found`, `value-provided`, `lease-provided`, `duplicate-key`,
+   * `too-many-operations`, `request-too-large`, `key-too-large`, and `no-space`.
    */
   txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult>;
 
@@ -163,7 +171,10 @@ export interface Kv extends AsyncDisposable {
   /** Fails if a server hides data from this client that a copy of the store would need: its users and tenants. */
   checkCopy?(options?: CallOptions): Promise<void>;
 
-  /** Does work that makes the next start faster, while calls go on. `close` need not wait for it. Never fails. */
+  /**
+   * Prepares for a faster next startup while still serving calls. `close` doesn't have to wait for
+   * it. Never throws.
+   */
   readonly prepareClose?: () => Promise<void>;
 
   /** Metrics of the store; absent if it is not in this process. */
@@ -213,8 +224,8 @@ export interface Operator {
   /** A checksum of all keys at `revision` (0: the newest). Stores with equal keys have equal checksums. */
   hash(revision?: Revision, options?: CallOptions): Promise<StoreHash>;
   /**
-   * Streams the store at one revision, without past revisions and without a server's private keys, in the format
-   * of `restore`. Writes continue meanwhile.
+   * Streams a snapshot of one revision in the format that `restore` reads, without blocking writes.
+   * The snapshot excludes past revisions and a server's private keys.
    */
   backup(): AsyncIterable<Uint8Array>;
 }

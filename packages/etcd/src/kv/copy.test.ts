@@ -111,7 +111,10 @@ describe('copy', () => {
     {
       name: 'with a key',
       keys: 1,
-      result: { code: 'conflict', message: expect.stringContaining('a lease ended') },
+      result: {
+        code: 'conflict',
+        message: expect.stringContaining('a lease expired or was revoked'),
+      },
     },
   ])('writes nothing of a lease $name that ends meanwhile', async ({ keys, result }) => {
     await using from = await openMemoryKv({ clock: new ManualClock() });
@@ -140,7 +143,7 @@ describe('copy', () => {
     expect((await to.leaseInfo(id)).remainingTtlMs).toBe(60_000);
   });
 
-  test('fails if the epoch number of the source rises meanwhile, because its tokens may pass those of the target', async () => {
+  test("fails if the source's epoch number increases during the copy, because its tokens could pass the target's", async () => {
     await using from = await openMemoryKv();
     await using to = await openMemoryKv();
     vi.spyOn(from, 'range').mockImplementationOnce(async (request) => {
@@ -169,7 +172,7 @@ describe('copy', () => {
     },
   );
 
-  test('over several stores, tokens only rise and the queue keeps its order', async () => {
+  test('tokens keep increasing and the queue keeps its order across several stores', async () => {
     const memory = await openMemoryKv();
     const stores = [memory, ...(await Promise.all([1, 2, 3].map(() => openMemoryKv())))];
     const clients: LockClient[] = [];

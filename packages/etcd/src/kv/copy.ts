@@ -1,13 +1,14 @@
 /**
- * Copies all data from one store to another. The queue of each lock keeps its order, and all later tokens
- * are above all earlier ones.
+ * Copies all data from one store to another. Every lock's queue keeps its order, and fencing tokens
+ * issued after the copy are higher than all earlier ones.
  *
- * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
- * with their full TTL. Versions and revisions start anew. First the epoch number and the tokens of the target are raised above
- * those of the source. A grant from the source is not valid at the target, but its lock request keeps its place in the queue.
+ * We first raise the target's epoch number and tokens above the source's. Then we write the keys in
+ * creation order, which is also queue order. Leases keep their IDs and restart with their full TTL,
+ * but versions and revisions aren't preserved. A grant from the source isn't valid on the target,
+ * although its lock request keeps its place in the queue.
  *
- * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
- * before the next attempt.
+ * `copy` fails if the source changes while it's running. A failed copy leaves partial data in the
+ * target, so empty the target before retrying.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -46,7 +47,7 @@ export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise
   await from.checkCopy?.(call);
   const before = await to.range({ key: ZERO, end: ZERO, limit: 3, keysOnly: true }, call);
   if (before.kvs.some(isUserData) && !options.intoNonEmpty) {
-    const message = `the target holds ${before.count} keys; copy into an empty one, or set intoNonEmpty`;
+    const message = `The target already contains ${before.count} keys. Copy into an empty store, or set intoNonEmpty.`;
     throw invalidArgument(message);
   }
   const { header: source } = await from.status(call);
@@ -99,7 +100,7 @@ async function readAll(
   return kvs;
 }
 
-/** Skips leases that end meanwhile. */
+/** Skips leases that expire or are revoked during the copy. */
 async function copyLeases(
   from: Kv,
   to: Kv,
@@ -157,11 +158,14 @@ function* splitByLimits(
   if (part.length > 0) yield part;
 }
 
-/** Fails if the key's lease has ended meanwhile, because a key without its lease would never expire. */
+/**
+ * Throws if the key's lease is already gone, because a key copied without its lease would never
+ * expire.
+ */
 function toPut(kv: KeyValue, leases: IdMap<LeaseId, true>): Operation {
   const { key, value, lease } = kv;
   if (lease === 0n) return { type: 'put', key, value };
-  if (!leases.has(lease)) throw sourceChanged('a lease ended while it was copied');
+  if (!leases.has(lease)) throw sourceChanged('a lease expired or was revoked');
   return { type: 'put', key, value, lease };
 }
 
@@ -178,7 +182,7 @@ async function ensureUnchanged(
 function sourceChanged(what: string): HoldfastError {
   return new HoldfastError(
     'conflict',
-    `the source changed while it was copied (${what}); stop its users, empty the target, begin again`,
+    `The source changed during the copy (${what}). Stop its clients, empty the target, and try again.`,
     { outcome: 'unknown' },
   );
 }

@@ -1,4 +1,4 @@
-/** The options of all embedded stores, and their defaults. */
+/** Options and defaults shared by all embedded stores. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock, Duration } from 'holdfast';
@@ -11,9 +11,11 @@ export interface EmbeddedOptions {
   readonly clock?: Clock | undefined;
   readonly random?: Random | undefined;
   /**
-   * Bytes of data above which puts and lease grants are refused until space is free again. Before that,
-   * revisions are compacted to make space. 0 means the maximum, 16 GiB.
-   * @default 8 GiB in memory; on files half of the machine's memory, at most 2 GiB
+   * The most data to store, in bytes. The store compacts past revisions to stay under this limit.
+   * If that's not enough, it rejects puts and lease grants until space is freed. 0 means the
+   * maximum, 16 GiB.
+   * @default 8 GiB for an in-memory store. For a file store, half of the machine's memory, up to 2
+   * GiB.
    */
   readonly quotaBytes?: number | undefined;
   /** The number of revisions to keep. Older ones are compacted. 0 means no limit. @default 100,000 */
@@ -54,7 +56,7 @@ export function embeddedOptions(
   const { requestBytesMax = 1.5 * 2 ** 20 } = options;
   if (!(requestBytesMax > 0 && requestBytesMax <= REQUEST_BYTES_MAX)) {
     throw invalidArgument(
-      `requestBytesMax is ${requestBytesMax}; it must be from 1 to ${REQUEST_BYTES_MAX}`,
+      `requestBytesMax must be from 1 to ${REQUEST_BYTES_MAX}, but got ${requestBytesMax}.`,
     );
   }
   return {

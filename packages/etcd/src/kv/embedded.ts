@@ -1,4 +1,4 @@
-/** Makes a `Kv` from a `LocalKv`. Each embedded kv adds only its store. */
+/** Builds a `Kv` from a `LocalKv`, so that each embedded kv only has to supply its store. */
 import type { Kv, Operator, SynchronousKv } from './contract.ts';
 import { LocalKv, type LocalKvOptions } from './mvcc/local-kv.ts';
 

@@ -1,4 +1,4 @@
-/** Opens the key-value store that a URL names, for a server and its tools. */
+/** Opens a key-value store from a URL. Used by the server and its tools. */
 
 import { invalidArgument } from 'holdfast/backend';
 import { checkOptions, pathOf, withoutCredentials } from 'holdfast/internal';
@@ -29,7 +29,7 @@ export async function openKv(url: string, options: KvOptions = {}, onRetry?: OnR
       return await openEtcdKv({ ...parseEtcdUrl(url, options), onRetry });
     default:
       throw invalidArgument(
-        `a server cannot keep its data in ${JSON.stringify(withoutCredentials(url))}: give it a directory, memory: or etcd://…`,
+        `A server can't store its data in ${JSON.stringify(withoutCredentials(url))}. Use a directory, "memory:", or an etcd:// URL.`,
       );
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Logs administrative acts: which user did what, and with which outcome. A line holds only the fields that are selected
- * here, and so no password, token or value.
+ * Logs administrative actions: who did what, and whether it succeeded. Only the fields selected
+ * here are logged, so passwords, tokens, and values never appear.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -95,7 +95,7 @@ export class AdminLog {
       ...handler,
       async *run(requests: AsyncIterable<never>, call: Call) {
         const end = begin({}, call);
-        let failure: unknown = new HoldfastError('cancelled', 'the client left');
+        let failure: unknown = new HoldfastError('cancelled', 'The client disconnected.');
         try {
           yield* handler.run(requests, call);
           failure = undefined;

@@ -74,7 +74,7 @@ test('a short JSON request with many values is refused before it is decoded', as
   expect(await response.text()).toContain(REFUSAL);
 });
 
-test('the last object of a JSON stream counts as memory of its client, also if it is short', async () => {
+test("a JSON stream's last object counts toward its client's memory, even if it's short", async () => {
   const text = `{"create_request":{"key":"${'a'.repeat(16_000)}"}}`;
   const answers = Array.from({ length: 50 }, () => {
     const stream = request(`${server.url}/v3/watch`, { method: 'POST' });

@@ -1,9 +1,11 @@
 /**
- * Whether the server accepts calls. It does not after a shutdown has begun, and while it has lost its store.
+ * Tracks whether the server is accepting calls. It stops accepting them during shutdown and while
+ * it can't reach its store.
  *
- * In both cases long-lived calls (watches, renewal streams, lock queues, observers) end with a status that makes clients
- * reconnect to another server. Clients lose nothing: a watch resumes after the last revision that it received, and a
- * waiter keeps its place in the queue through its lease.
+ * In both cases, long-lived calls (watches, renewal streams, lock waits, and observers) are closed
+ * with a status that makes clients reconnect to another server. Clients don't lose anything: a
+ * watch resumes after the last revision it received, and a waiter's lease keeps its place in the
+ * queue.
  */
 import { abortable, type LinkedAbort, linkAbort } from 'holdfast/internal';
 import { rpcError } from '../wire/messages/status.ts';
@@ -30,7 +32,7 @@ export class Availability {
   /** Why load balancers should send no clients. Undefined if the server is ready. */
   get unreadyReason(): string | undefined {
     if (this.#isLeaving) return 'server is shutting down';
-    return this.hasStore ? undefined : 'server has lost its store';
+    return this.hasStore ? undefined : "server can't reach its store";
   }
 
   /** Calls `listener` when `unreadyReason` changes. Returns a function that removes it. */
@@ -43,7 +45,7 @@ export class Availability {
     if (!this.hasStore) throw STORE_LOST;
   }
 
-  /** Returns whether this is a change. During a shutdown nothing changes any more. */
+  /** Returns whether the state changed. Has no effect during shutdown. */
   setHasStore(hasStore: boolean): boolean {
     if (hasStore === this.hasStore || this.shutdown.aborted) return false;
     if (hasStore) this.#outage = new AbortController();

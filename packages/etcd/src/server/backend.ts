@@ -1,7 +1,7 @@
 /**
- * Holds what all services of a server share: the store, access control and tenants. `txn` and
- * `authorizedView` authorize a request and confine it to the keys of its tenant. `view` only confines it, and `kv`
- * does neither.
+ * The state that all of a server's services share: the store, access control, and tenants. `txn`
+ * and `authorizedView` authorize a request and restrict it to its tenant's keys. `view` only
+ * applies the tenant restriction, and `kv` does neither.
  */
 
 import type { Clock } from 'holdfast';
@@ -98,7 +98,10 @@ export class Backend {
   readonly kvCalls: KvCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
-  /** The header with the highest epoch number and revision sent so far. Responses without a header of their own use that number. */
+  /**
+   * The header with the highest epoch number and revision sent so far. Responses that don't have a
+   * header use its epoch number.
+   */
   highestHeader: Header = { revision: 0, epochNumber: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
@@ -156,7 +159,7 @@ export class Backend {
     this.signingKeys = new SigningKeys({
       kv,
       clock,
-      onRotate: (keyId) => log('info', 'a new key signs tokens', { keyId }),
+      onRotate: (keyId) => log('info', 'signing key rotated', { keyId }),
     });
   }
 
@@ -290,7 +293,7 @@ export class Backend {
 
   recordHeader(header: Header): void {
     const { epochNumber, revision } = this.highestHeader;
-    // Revisions go back when the store is restored from a backup. The epoch number rises then.
+    // Restoring from a backup makes revisions go backward, but it also increases the epoch number.
     if (
       header.epochNumber > epochNumber ||
       (header.epochNumber === epochNumber && header.revision > revision)
@@ -334,8 +337,8 @@ export class Backend {
 }
 
 /**
- * Drops a queued write if its client has left. Otherwise thousands of short but costly writes could keep the store busy
- * long afterwards.
+ * Drops a queued write if its client disconnected. Otherwise, thousands of small but expensive
+ * writes could keep the store busy long after the client is gone.
  */
 function throwIfLeft(call: Call): void {
   // `isOver` comes first, because reading `signal` creates an `AbortController`.

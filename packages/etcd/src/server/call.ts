@@ -1,4 +1,7 @@
-/** What the services know about a request, whether it came over gRPC or the JSON gateway. */
+/**
+ * The request context that services receive, whether the request arrived over gRPC or the JSON
+ * gateway.
+ */
 
 import type { QueueKey } from 'holdfast/internal';
 import type { Identity } from './access/authorizer.ts';

@@ -1,6 +1,6 @@
 /**
- * Identifies the caller of a request by its token, or by the client certificate of its connection.
- * This happens for every call, so an expired token or a deleted user has an effect at once.
+ * Identifies a caller by its login token or its connection's client certificate. This runs on every
+ * call, so an expired token or a deleted user loses access immediately.
  */
 
 import type { Socket } from 'node:net';
@@ -28,7 +28,7 @@ const ANONYMOUS_METHODS: ReadonlySet<Method> = new Set([
 /** The credentials of a call. They are read only while access control is on. */
 export interface Credentials {
   readonly method: Method;
-  /** From the metadata `token`, or else from the header `authorization`. */
+  /** Taken from the `token` metadata, falling back to the `authorization` header. */
   readonly token: string | undefined;
   readonly tls: TLSSocket | undefined;
   readonly socket?: Socket;

@@ -1,4 +1,4 @@
-/** Runs the conformance suite of stores through our own client and server. */
+/** Runs the kv conformance suite through our own client and server. */
 import { describe, it } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';

@@ -1,6 +1,6 @@
 /**
- * Tests the graceful shutdown of a server. In most tests its clock stands still, so calls end
- * because the shutdown began, not because the grace period is over.
+ * Tests graceful shutdown. Most tests freeze the server's clock, to show that calls finish because
+ * shutdown started and not because the grace period ran out.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
@@ -152,7 +152,7 @@ describe('a drain', () => {
     );
     behind.holding = true;
     const put = client.unary(KVService.Put, { key: utf8('a'), value: utf8('finished') });
-    await eventually(() => behind.waiting > 0, 'the write to be under way');
+    await eventually(() => behind.waiting > 0, 'the write to be in progress');
 
     let isClosed = false;
     const drained = server.drain(60_000).then(() => {
@@ -218,7 +218,7 @@ describe('a drain', () => {
     const server = await serving({ kv: behind, clock });
     behind.holding = true;
     const put = statusOfUnary(clientOf(server).unary(KVService.Put, { key: utf8('a') }));
-    await eventually(() => behind.waiting > 0, 'the write to be under way');
+    await eventually(() => behind.waiting > 0, 'the write to be in progress');
     let isClosed = false;
     const drained = server.drain(5_000).then(() => {
       isClosed = true;

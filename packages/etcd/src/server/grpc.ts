@@ -1,4 +1,4 @@
-/** Serves the handlers of the services by gRPC. */
+/** Exposes the service handlers over gRPC. */
 
 import type { Socket } from 'node:net';
 import type { Clock } from 'holdfast';

@@ -1,4 +1,4 @@
-/** A queued request is authorized again when it starts. */
+/** Tests that a queued request is authorized again when it starts. */
 
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { turn } from '../../../../test/support/waiting.ts';
@@ -107,7 +107,7 @@ const LOCK_REQUESTS = [
 ] as const;
 
 test.each(LOCK_REQUESTS)(
-  '%s that waits for its turn gets no lock request when its user loses the role',
+  "a queued %s doesn't create a lock request after its user loses the role",
   async (_, method, lease) => {
     await send('acme/eve', LeaseService.LeaseGrant, { ID: 7n, TTL: 600 });
     // Otherwise the lookup of the lease would wait, and not the lock request.

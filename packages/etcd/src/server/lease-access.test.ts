@@ -1,4 +1,6 @@
-/** Tests the permission to attach keys to a lease, and its cost for a lease with many keys. */
+/**
+ * Tests who can attach keys to a lease, and how expensive that check is for a lease with many keys.
+ */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';

@@ -1,6 +1,7 @@
 /**
- * Logs one line per second after a burst, so that clients that cause these lines cannot fill the disk. The next line reports
- * how many lines were dropped.
+ * Rate-limits log lines that clients can trigger, so that they can't fill the disk. After an
+ * initial burst, it writes one line per second, and each line reports how many were dropped before
+ * it.
  */
 import type { Clock } from 'holdfast';
 import { TokenBucket } from '../base/token-bucket.ts';

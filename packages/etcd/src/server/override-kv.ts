@@ -1,4 +1,7 @@
-/** Replaces some methods of a remote store. A spread would lose the others, because stores may be classes. */
+/**
+ * Overrides some of a remote store's methods. A store can be a class instance, so object spread
+ * would lose its other methods.
+ */
 import type { Kv } from '../kv/contract.ts';
 
 export function overrideKv(kv: Kv, methods: Partial<Kv>): Kv {

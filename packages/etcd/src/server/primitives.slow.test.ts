@@ -1,6 +1,6 @@
 /**
- * Runs the primitive suite through our own client and server. The server uses the real clock, so the
- * cases run concurrently to wait for their leases at the same time.
+ * Runs the primitive suite through our own client and server. The server uses the real clock, so
+ * the cases run concurrently to overlap the time they spend waiting for leases.
  */
 
 import { afterAll, beforeAll, describe, it } from 'vitest';
@@ -61,7 +61,7 @@ interface Suite {
   readonly skip?: Readonly<Record<string, string>>;
 }
 
-/** Groups that need a server of their own, because they raise the epoch number. */
+/** Groups that need a dedicated server because they raise the epoch number. */
 const ALONE: ReadonlySet<string> = new Set(['a restored backend']);
 
 function register({ name, open, oneBackend = false, skip = {} }: Suite): void {

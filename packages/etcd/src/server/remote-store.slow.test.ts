@@ -1,4 +1,4 @@
-/** One client must not delay the others on a server whose store is an etcd. */
+/** Tests that one client can't delay the others when the server's store is etcd. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';

@@ -1,4 +1,4 @@
-/** Tests the errors of a server that cannot listen. */
+/** Tests the errors that a server reports when it can't listen. */
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -31,7 +31,7 @@ test.runIf(hasUnixSockets)('a file at the path of the socket is reported and kep
   const path = await makeSocketPath();
   await writeFile(path, 'data');
   await expect(serve({ kv: fixture.kv, listen: { path } })).rejects.toMatchObject(
-    unavailable(`${path} is the socket of a running program, or another file`),
+    unavailable(`${path} already exists, either as a running program's socket`),
   );
   expect(await readFile(path, 'utf8')).toBe('data');
 });
@@ -40,7 +40,7 @@ test.runIf(hasUnixSockets)('other errors of listening name the address', async (
   await using fixture = await ServerFixture.open();
   const path = join(await makeSocketPath(), 's');
   await expect(serve({ kv: fixture.kv, listen: { path } })).rejects.toMatchObject(
-    unavailable(`cannot listen on ${path}: `),
+    unavailable(`Can't listen on ${path}: `),
   );
 });
 
@@ -49,7 +49,7 @@ test.runIf(hasUnixSockets)('a server that cannot listen for probes frees its add
   const { port } = fixture.server;
   const options = { kv: fixture.kv, listen: { path: await makeSocketPath() } };
   await expect(serve({ ...options, probes: { port } })).rejects.toMatchObject(
-    unavailable(`cannot listen for probes on 127.0.0.1:${port}: `),
+    unavailable(`Can't listen for health checks and metrics on 127.0.0.1:${port}: `),
   );
   await (await serve(options)).close();
 });

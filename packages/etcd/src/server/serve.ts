@@ -1,5 +1,5 @@
 /**
- * Runs a server: gRPC and plain HTTP on one port, with any store.
+ * Runs a server that handles gRPC and plain HTTP on one port, backed by any store.
  *
  *   const server = await serve({ kv, listen: { port: 2379 } });
  *   server.port; await server.drain(5_000);
@@ -112,7 +112,8 @@ async function storeTokenKeys(tokens: StoredAuthTokens, backend: Backend): Promi
     if (!enabled) return;
     await tokens.refresh().catch((error: unknown) => {
       const reason = HoldfastError.from(error).message;
-      const message = 'cannot store new keys of tokens: logins may end at a restart';
+      const message =
+        "Couldn't store the new keys for login tokens. Clients may have to log in again after a restart.";
       backend.options.log?.('warn', message, { reason });
     });
   };
@@ -128,7 +129,7 @@ function isExposed({ listen, tls, insecure }: ServeOptions): boolean {
 
 function unprotected({ listen }: ServeOptions): HoldfastError {
   return invalidArgument(
-    `other machines can reach ${listen?.host}: use TLS with client certificates (--client-ca) or authentication, or allow this with --insecure`,
+    `Other machines can reach ${listen?.host}, so the server requires TLS with either client certificates (--client-ca) or authentication. To start without them, pass --insecure.`,
   );
 }
 
@@ -155,7 +156,7 @@ function advertisedName(url: string): string {
   // Require a scheme. Without one, the URL parser would take the host name for the scheme.
   if (/^https?:/i.test(url) && URL.canParse(url)) return new URL(url).hostname;
   throw invalidArgument(
-    `"${url}" is not a URL of this server for clients: write http://HOST:PORT or https://HOST:PORT`,
+    `Can't advertise "${url}" to clients. Use the form http://HOST:PORT or https://HOST:PORT.`,
   );
 }
 
@@ -245,7 +246,7 @@ class Running implements RunningServer {
     if (options.certificateUsers && this.backend.authorizer.isAccessControlOff) {
       this.#log(
         'warn',
-        'access control is off, so --certificate-users has no effect: every client with a certificate may do everything',
+        'Access control is off, so --certificate-users has no effect. Any client with a certificate has full access.',
       );
     }
     this.#log('info', 'serving', {
@@ -282,7 +283,7 @@ class Running implements RunningServer {
         http1: this.#http1!,
         onHandlerError: (error) => this.#fault(error),
         onHandshakeError: (reason, address) =>
-          this.#handshakeLog.write('warn', 'a TLS handshake failed', { reason, address }),
+          this.#handshakeLog.write('warn', 'TLS handshake failed', { reason, address }),
       });
     } catch (error) {
       throw startError(error, this.#options);
@@ -312,7 +313,11 @@ class Running implements RunningServer {
   async drain(graceMs: number, delayMs = 0): Promise<void> {
     this.backend.availability.announceShutdown();
     if (delayMs > 0) {
-      this.#log('info', 'not ready; still serving while load balancers notice', { delayMs });
+      this.#log(
+        'info',
+        'Reporting "not ready", but still serving to give load balancers time to notice.',
+        { delayMs },
+      );
       await sleep(this.#clock, delayMs);
     }
     this.#log('info', 'draining', { connections: this.#http2?.connections ?? 0 });
@@ -371,7 +376,7 @@ class Running implements RunningServer {
   }
 
   #fault(error: unknown): void {
-    this.#faultLog.write('error', 'a request failed with an internal error', { err: error });
+    this.#faultLog.write('error', 'request failed with an internal error', { err: error });
   }
 }
 
@@ -383,11 +388,11 @@ function startError(error: unknown, options: ServeOptions): HoldfastError {
   if (code === 'EADDRINUSE') {
     const reason =
       path === undefined
-        ? 'is in use by another program (perhaps etcd, or another Holdfast server): stop it, or choose another port with --listen'
-        : 'is the socket of a running program, or another file: stop the program, or choose another path with --listen';
+        ? 'is in use by another program, possibly etcd or another Holdfast server. Stop that program, or choose another port with --listen.'
+        : "already exists, either as a running program's socket or as another kind of file. Stop that program, or choose another path with --listen.";
     return new HoldfastError('unavailable', `${where} ${reason}`, { cause: error });
   }
-  return new HoldfastError('unavailable', `cannot listen on ${where}: ${message}`, {
+  return new HoldfastError('unavailable', `Can't listen on ${where}: ${message}`, {
     cause: error,
   });
 }

@@ -1,6 +1,6 @@
 /**
- * Creates a span for each call, over gRPC and the JSON gateway. Its parent is the caller's span,
- * from the W3C trace context in the metadata or headers.
+ * Creates a span for each gRPC or JSON gateway call. The caller's span becomes the parent, based on
+ * the W3C trace context in the metadata or headers.
  */
 
 import type { Tracer } from 'holdfast';

@@ -117,7 +117,7 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
 });
 
 test.each([
-  ['etcd://a?ca=ca.pem', 'only etcds://'],
+  ['etcd://a?ca=ca.pem', 'Only etcds://'],
   ['etcds://a?cacert=ca.pem', 'the parameters are ca, cert and key'],
   ['etcds://a?cert=a.pem', 'give both cert and key'],
   ['etcds://a?ca=no-such.pem', "no such file or directory, open 'no-such.pem'"],

@@ -158,7 +158,7 @@ describe('passwords', () => {
     const short = { name: 'kim', password: '1234567' };
     for (const method of [AuthService.UserAdd, AuthService.UserChangePassword]) {
       const said = await refusedCall(root, method, { ...short, name: 'ann' });
-      expect(said?.message).toContain('a password must have 8 to 1024 characters');
+      expect(said?.message).toContain('A password must have 8 to 1024 characters');
     }
     await using open = await ServerFixture.open();
     const said = await refusedCall(open.client(), AuthService.UserAdd, { name: 'x', password: '' });

@@ -267,6 +267,6 @@ describe('the names of methods and routes', () => {
     const said = await refusedCall(fixture.client(), add, { peerURLs: ['http://127.0.0.1:1'] });
     expect(said?.message).toContain('user name is empty');
     const root = await refusedCall(await fixture.as('root'), add, { peerURLs: ['http://x:1'] });
-    expect(root?.message).toContain('this server has one member');
+    expect(root?.message).toContain('always a single-member cluster');
   });
 });

@@ -166,7 +166,7 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
     if (lost === 'connection') link.cut();
     for (const member of members.slice(1)) await member.kill();
     await eventually(() => streams.every(({ end }) => end), 'the streams to end');
-    const resumable = { code: UNAVAILABLE, message: 'the server has lost its store' };
+    const resumable = { code: UNAVAILABLE, message: "The server can't reach its store." };
     expect(streams.map(({ end }) => end)).toEqual([NO_LEADER, resumable, NO_LEADER]);
     expect(await probe(fixture)).toEqual([200, 503, 503, 2]);
     expect(await refusedCall(client, KV.Range, { key, serializable: true })).toEqual(NO_LEADER);
@@ -174,10 +174,10 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
     expect((await fixture.json('/v3/kv/put', '{"key":"YQ=="}')).status).toBe(503);
     link.mend();
     if (members[1]) untilEnd(await members[1].restart());
-    await eventually(() => count(fixture, 'the store is back') === 1, 'the recovery');
+    await eventually(() => count(fixture, 'The store is available again') === 1, 'the recovery');
     await client.unary(KV.Put, { key });
     expect(await probe(fixture)).toEqual([200, 200, 200, 1]);
-    expect(count(fixture, 'the store is lost')).toBe(1);
+    expect(count(fixture, 'The store is unavailable')).toBe(1);
   });
 
   test('makes an observer move on to the next server', async () => {

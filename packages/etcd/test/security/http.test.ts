@@ -95,7 +95,7 @@ describe('a browser', () => {
   test('an advertised address without a scheme is refused at the start', async () => {
     for (const address of ['MyHost:2379', 'myhost', 'ftp://myhost']) {
       const opening = ServerFixture.open({ advertise: [address] });
-      await expect(opening).rejects.toThrow(`"${address}" is not a URL of this server`);
+      await expect(opening).rejects.toThrow(`Can't advertise "${address}"`);
     }
     await using open = await ServerFixture.open({
       advertise: ['http://MyHost:2379', 'unix:///run/x'],

@@ -88,7 +88,7 @@ describe('records', () => {
         .unary(KVService.Range, { key: utf8('a') })
         .catch(String);
     expect(await ask()).toContain('no leader');
-    expect(fixture.logged.join()).toContain('the record of users and roles is damaged');
+    expect(fixture.logged.join()).toContain('The stored record of users and roles is corrupt');
     await fixture.kv.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
     await expect.poll(ask, { timeout: 20_000 }).toContain('user name is empty');
     expect(fixture.server.backend.access.state).toBe(before);

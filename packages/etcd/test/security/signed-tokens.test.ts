@@ -511,7 +511,7 @@ describe('a server that cannot sign', () => {
     const grant = await locks.acquire(RESOURCE);
     await expect(grant.signedToken()).rejects.toMatchObject({
       code: 'unsupported',
-      message: expect.stringContaining('use a Holdfast server'),
+      message: expect.stringContaining('Use a Holdfast server'),
     });
     await locks.close();
     await kv.close();

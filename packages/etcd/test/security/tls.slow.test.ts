@@ -52,7 +52,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using fixture = await ServerFixture.openWithAccessControl({ listen, tls: own });
     const root = await fixture.as('root', { tls: { ca: authority.ca } });
     const refused = root.unary(AuthService.AuthDisable, {});
-    await expect(refused).rejects.toThrow('restart the server with --insecure');
+    await expect(refused).rejects.toThrow("Can't turn off access control");
     expect((await root.unary(AuthService.AuthStatus, {})).enabled).toBe(true);
   });
 
@@ -209,7 +209,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using fixture = await ServerFixture.open({ tls: mutual(crl) });
     expect(await reads(fixture.client({ tls: trusting(ann) }))).toBe(false);
     const logged = (): string => fixture.logged.join('\n');
-    const line = '"a TLS handshake failed",{"reason":"CRL_HAS_EXPIRED","address":"127.0.0.1"}';
+    const line = '"TLS handshake failed",{"reason":"CRL_HAS_EXPIRED","address":"127.0.0.1"}';
     await expect.poll(logged, { timeout: 10_000 }).toContain(line);
   });
 

@@ -28,7 +28,7 @@ export const story = defineStory({
   ],
   async drive(app, context) {
     await app.run('setup', `sh setup.sh --port ${await freePortRange(4)}`);
-    await app.start('witnesses', 'sh witnesses.sh w1 w2 w3').printed(/w3 listens/);
+    await app.start('witnesses', 'sh witnesses.sh w1 w2 w3').printed(/w3 is listening/);
     app.say('w4 stays down, because three shares are enough.');
     app.env.LEDGER_URL = await app.assignPort('PORT');
     const ledger = await app.serve('ledger', 'ledger.ts');
@@ -44,7 +44,7 @@ export const story = defineStory({
     const intruder = app.start('intruder', 'append.ts', { env: { POLICY: 'intruder.policy' } });
     intruder.child.stdin.end('forged\n');
     await intruder.ended();
-    await intruder.printed(/holds the lock|too few witnesses have signed/);
+    await intruder.printed(/holds the lock|Too few witnesses signed/);
     return {
       'bytes in the signature': Number(bytes),
       'stolen shares': stolen.length,

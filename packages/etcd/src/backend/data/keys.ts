@@ -1,13 +1,15 @@
 /**
- * The layout of keys. Queues use that of etcd, so that `etcdctl lock` and Go's `concurrency` package wait in them too.
+ * Defines the key layout. Lock queues follow etcd's convention, so `etcdctl lock` and Go's
+ * `concurrency` package wait in the same queues as our clients.
  *
- *   orders/42/7a3f                         a lock request of an etcd client, named after its lease
- *   orders/42/51c0-1                       a lock request of ours; its value describes it (`lock-request.ts`)
- *   orders/42/51c0-c2                      a candidate; its value is what it proclaims, as etcd's clients expect
- *   orders/42.holdfast/candidate/51c0-c2   the description of that candidate
- *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`session/sequence.ts`), and the notes of forced releases
+ *   orders/42/7a3f                         an etcd client's lock request, named after its lease
+ *   orders/42/51c0-1                       our lock request, described by its value (`lock-request.ts`)
+ *   orders/42/51c0-c2                      a candidate, holding its proclaimed value as etcd clients expect
+ *   orders/42.holdfast/candidate/51c0-c2   that candidate's description
+ *   <namespace>.holdfast/session/51c0/…    a session's sequence (`session/sequence.ts`) and forced-release notes
  *
- * All of these end with their lease. A record is stored under its own key, with its own value.
+ * All of these keys are deleted along with their lease. Records are stored as plain keys and
+ * values.
  */
 
 import type { SessionId } from 'holdfast/backend';

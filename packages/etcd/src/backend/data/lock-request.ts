@@ -1,6 +1,7 @@
 /**
- * Lock requests as they are stored. Ours have a description: a line of JSON, followed by the value of the lock request if it has one.
- * Lock requests of etcd's clients have none, and are exclusive.
+ * The storage format for lock requests. Holdfast's requests carry a description: one line of JSON,
+ * followed by the request's value if it has one. Requests from other etcd clients don't have a
+ * description and are always exclusive.
  */
 
 import type { Identity, LockRequest, Mode } from 'holdfast';

@@ -1,4 +1,4 @@
-/** Which keys are lock requests, and which lock requests hold their name. */
+/** Tests which keys count as lock requests, and which of those requests hold the lock. */
 
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -59,14 +59,14 @@ test('the value of a candidate is never taken for its description', () => {
   ]);
 });
 
-test('a lock below another has a queue of its own', () => {
+test("a lock nested under another lock's name has a separate queue", () => {
   expect(queuesOf(['a/7a', ''], ['a/b/7a', ''])).toMatchObject([
     { name: 'a', waiters: [] },
     { name: 'a/b', waiters: [] },
   ]);
 });
 
-test('a reader waits behind a client of etcd', () => {
+test('a reader waits behind an etcd client', () => {
   const [queue] = queuesOf(
     ['a/7a-0', { mode: 'shared' }],
     ['a/7a-1', { mode: 'shared' }],

@@ -1,4 +1,7 @@
-/** Turns keys into queues. The order of their creation decides which lock requests hold a name. All functions are pure. */
+/**
+ * Pure functions that turn keys into lock queues. Creation order determines which requests hold a
+ * lock.
+ */
 
 import type { Mode } from 'holdfast';
 import type { Queue } from 'holdfast/backend';

@@ -1,6 +1,6 @@
 /**
- * Reads lock requests. Other locks and any other data may share their prefix. So a long range is first read without values, and
- * then only the values of lock requests are fetched.
+ * Reads lock requests. Other locks and unrelated data can share the same prefix, so for a large
+ * range we read the keys first and then fetch values only for the lock requests.
  */
 
 import type { Hold } from 'holdfast/backend';

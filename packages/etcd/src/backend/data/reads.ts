@@ -1,4 +1,4 @@
-/** The reads and streams of the contract that need no session. */
+/** Implements the backend contract's reads and streams that don't need a session. */
 import { isUtf8 } from 'node:buffer';
 import type { LockRequest, StoredRecord } from 'holdfast';
 import type { Queue } from 'holdfast/backend';

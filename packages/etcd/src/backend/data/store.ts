@@ -1,4 +1,7 @@
-/** The key-value store as the adapter uses it. It numbers the epochs of the contract. */
+/**
+ * Wraps the key-value store for the adapter, and maps the backend contract's epochs to epoch
+ * numbers.
+ */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { backendClosed, isTransient } from 'holdfast/backend';
@@ -92,7 +95,8 @@ export class Store {
         if (this.epochNumber !== epochNumber) throw newEpoch();
         yield batch;
         const next = await abortable(batches.next(), stop.signal);
-        if (next.done) throw new HoldfastError('unavailable', 'a watch has ended');
+        if (next.done)
+          throw new HoldfastError('unavailable', 'A watch on the store closed unexpectedly.');
         batch = next.value;
       }
     } catch (error) {
@@ -150,5 +154,8 @@ export function ignore(code: ErrorCode): (error: unknown) => undefined {
 }
 
 function newEpoch(): HoldfastError {
-  return new HoldfastError('unavailable', 'a new epoch has begun');
+  return new HoldfastError(
+    'unavailable',
+    'The backend started a new epoch, for example after a restore.',
+  );
 }

@@ -1,6 +1,7 @@
 /**
- * Keeps the progress of a batch, which may take several requests. When one of them fails, so does the call of `apply`, but
- * the work only pauses. The next copy of the batch sends that request again. So the client alone decides about retries.
+ * Tracks the progress of a batch, which can take several requests. If a request fails, `apply`
+ * throws, but the batch is only paused. Sending the same batch again resumes from that request,
+ * which leaves all retry decisions to the client.
  */
 
 import { HoldfastError } from 'holdfast';

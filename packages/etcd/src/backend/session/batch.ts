@@ -1,6 +1,7 @@
 /**
- * Applies the operations of a batch in as few transactions as their order allows. A transaction has one revision, and all
- * its comparisons see the state before it. So operations on the same name or key go into different ones.
+ * Applies a batch's operations in as few transactions as their order allows. Operations on the same
+ * lock or key need separate transactions, because a transaction has only one revision and all its
+ * comparisons see the state from before it ran.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -42,7 +43,8 @@ class Group {
   /** Releases on one name do not affect each other, nor do writes that check its holder. */
   admits(operation: Operation, names: readonly string[]): boolean {
     const { type } = operation;
-    // A try may need a second transaction, which releases and writes must not overtake.
+    // A non-waiting request may need a second transaction, and releases and writes must not
+    // overtake it.
     if (this.#hasTry && type !== 'request') return false;
     const isShareable = (name: string): boolean =>
       type !== 'request' && this.#names.get(name) === type;

@@ -1,6 +1,7 @@
 /**
- * Finds the lock requests that a session has lost while it lives. A forced release leaves a note, which the session watches for.
- * Other programs just delete a key, so each renewal also checks the keys.
+ * Detects lock requests that were removed while their session is still alive. A forced release
+ * leaves a note that the session watches for. Other programs just delete the key, so every renewal
+ * also checks that the keys still exist.
  */
 
 import { sessionEnded } from 'holdfast/backend';

@@ -1,4 +1,7 @@
-/** The operations `request` and `release`. The token of a lock request is the revision that creates its keys. */
+/**
+ * Implements the `request` and `release` operations. A lock request's fencing token is the revision
+ * that created its keys.
+ */
 import {
   type LockRequestId,
   type RequestOperation,
@@ -16,7 +19,7 @@ import { isFatal, type Outcome, type Plan } from './sequence.ts';
 import type { Session } from './session.ts';
 import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
 
-/** How often a try reads its queues again because a key was added meanwhile. */
+/** How many times a non-waiting request rereads its queues after a key is added concurrently. */
 const RACES_MAX = 8;
 
 /** An exclusive try first assumes that no key has the prefix of its queues, which saves a read. */
@@ -91,8 +94,9 @@ function planJoin(
 }
 
 /**
- * Reads the queues, and joins them if they are free and no key was added since. Other keys with the same prefix can make
- * that comparison too costly, or fail it for ever. The try then joins without it, and leaves again if it has lost a race.
+ * Reads the queues and joins them if they're free and no key was added since the read. Unrelated
+ * keys with the same prefix can make that comparison too expensive, or make it fail every time. In
+ * that case, the request joins unconditionally and leaves again if it lost a race.
  */
 async function tryRequest(session: Session, operation: RequestOperation): Promise<Result> {
   for (let races = 0; ; races++) {

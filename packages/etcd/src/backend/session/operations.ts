@@ -1,4 +1,7 @@
-/** Translates the operations of the contract into steps of transactions. Lock requests and releases are in `join.ts`. */
+/**
+ * Translates the backend contract's operations into transaction steps. Lock requests and releases
+ * are handled in `join.ts`.
+ */
 
 import { HoldfastError } from 'holdfast';
 import type { Hold, LockRequestId, Operation, Result, WriteOperation } from 'holdfast/backend';

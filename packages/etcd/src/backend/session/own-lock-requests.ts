@@ -1,4 +1,7 @@
-/** What the opener of a session remembers of its lock requests, and the notices about them. */
+/**
+ * Tracks a session's lock requests, and the notices about them, in the process that opened the
+ * session.
+ */
 
 import type { LockRequestId, Mailbox, Notice } from 'holdfast/backend';
 import { type Bytes, utf8 } from 'holdfast/internal';
@@ -47,8 +50,8 @@ export class OwnLockRequests {
   readonly #byName = new Map<string, Set<Place>>();
   readonly #newestByName = new Map<string, Place>();
   /**
-   * On etcd, every deleted key slows its queue down until the next compaction, so keys are used again. The first lock request
-   * on a name has the usual number, and further ones have spare numbers.
+   * On etcd, every deleted key slows down its queue until the next compaction, so we reuse keys.
+   * The first request for a lock uses this number, and additional requests use spare numbers.
    */
   #usualNumber = 0;
   readonly #spareNumbers: number[] = [];

@@ -1,12 +1,14 @@
 /**
- * Applies the transactions of a session once each. Every one compares the version of the session's sequence key, and
- * raises it. So a late or repeated copy changes nothing, and reads what the first copy did:
+ * Makes sure that each of a session's transactions is applied only once. Every transaction checks
+ * and increments the version of the session's sequence key. A delayed or retried copy fails that
+ * check, so it changes nothing and reads the original's result instead:
  *
  *   if    the sequence key has version 7
  *   then  [if … then step 0, else put receipt 0]  [if … then step 1, else put receipt 1]  …  put the sequence key
  *   else  read the sequence key and the receipts
  *
- * A step has failed if its receipt has the revision of the sequence key. Receipts are overwritten, so they stay few.
+ * A step failed if its receipt has the same revision as the sequence key. Receipts are overwritten,
+ * so they don't accumulate.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -38,7 +40,10 @@ import type { BatchRun } from './batch-run.ts';
 export interface Step {
   readonly compare: readonly Compare[];
   readonly success: readonly PlainOperation[];
-  /** The step needs no receipt. After a lost answer it is reported as failed, although it may have succeeded. */
+  /**
+   * Skips the receipt for this step. If the response is lost, the step is reported as failed even
+   * though it may have succeeded.
+   */
   readonly isOutcomeOptional?: boolean;
 }
 
@@ -249,7 +254,10 @@ export class Sequence {
     });
   }
 
-  /** A full store accepts no put, so comparisons keep a late copy from deleting newer keys. A lost answer stays lost. */
+  /**
+   * A full store rejects puts, so we rely on comparisons to keep a delayed copy from deleting newer
+   * keys. If the response is lost, the result can't be recovered.
+   */
   async #deleteUnnumbered(
     { compare, success, isOutcomeOptional }: Step,
     noSpace: HoldfastError,
@@ -281,7 +289,7 @@ export class Sequence {
     if (lease && !run.mayHaveWritten) throw sessionEnded(id);
     throw new HoldfastError(
       'no-space',
-      'the store is full: release locks or delete records; on etcd, also compact and disarm the alarm',
+      'The store is full. Release locks or delete records. On etcd, you also need to compact the history and disarm the NOSPACE alarm.',
     );
   }
 

@@ -1,4 +1,7 @@
-/** A session in the process that opened it: a lease, the progress of its last batch, and its lock requests. */
+/**
+ * A session's state in the process that opened it: its lease, its lock requests, and the progress
+ * of its latest batch.
+ */
 
 import { type Clock, HoldfastError, type Identity, type Mode } from 'holdfast';
 import {
@@ -79,7 +82,9 @@ export class Session {
   readonly sendOnce: Txn = async (request) => {
     const answer = await waitAtMost(this.time.clock, this.#answerMsMax, this.#txn(request));
     if (!answer)
-      throw new HoldfastError('unavailable', 'no answer in time', { outcome: 'unknown' });
+      throw new HoldfastError('unavailable', "The server didn't respond in time.", {
+        outcome: 'unknown',
+      });
     return answer;
   };
 

@@ -1,12 +1,15 @@
 /**
- * Waits until a lock request holds its name. etcd grants nothing, so each waiter watches the lock request before it, and a release wakes
- * one waiter. That waiter then confirms its lock request by writing the time into it, which also proves that it still exists.
+ * Waits until a lock request holds the lock. etcd doesn't grant locks itself, so each waiter
+ * watches the request ahead of it, and a release wakes one waiter. That waiter confirms its request
+ * by writing a timestamp to it, which also proves that the request still exists.
  *
- * The next waiter sees this write. When a confirmed exclusive lock request is gone, no older lock request can be left, so the queue
- * is not read again, and a hand-over does not depend on its length. etcd's clients and candidates show no such write.
+ * The next waiter sees the confirmation. Once a confirmed exclusive request is gone, there can't be
+ * any older ones left, so that waiter skips rereading the queue and handoff time doesn't depend on
+ * queue length. Election candidates and other etcd clients don't provide this signal.
  *
- * etcd reads and sorts a whole queue to find its newest keys. So a session with many waiters in one queue does not ask:
- * its next waiter watches its previous one (`behindOwn`).
+ * To find a queue's newest keys, etcd has to read and sort the whole queue. A session with many
+ * waiters in one queue avoids that query by having each new waiter watch the session's previous one
+ * (`behindOwn`).
  */
 
 import { HoldfastError, type Mode } from 'holdfast';
@@ -138,8 +141,9 @@ export async function waitForTurn(
 }
 
 /**
- * Stores the slots of holders that have none yet, whichever session they belong to. No permit gets its slot before all older
- * ones, so tokens rise in each slot. Returns false if one of the lock requests has changed.
+ * Assigns slots to holders that don't have one yet, regardless of their session. Permits get their
+ * slots oldest first, so tokens increase within each slot. Returns false if one of the lock
+ * requests changed.
  */
 export async function storeSlots(
   { time }: Session,
@@ -201,7 +205,10 @@ function isConfirmed({ description }: StoredLockRequest): boolean {
   return description.heldSinceMs !== undefined;
 }
 
-/** It needs no number of the sequence, because it only changes a description that is still as it was created. */
+/**
+ * Doesn't need a sequence number, because it only updates a description that hasn't changed since
+ * it was created.
+ */
 async function confirm(
   session: Session,
   place: Place,

@@ -1,4 +1,7 @@
-/** What `holdfast server user`, `role` and `tenant` share: calls to the etcd API for access control, and their output. */
+/**
+ * Shared code for `holdfast server user`, `role`, and `tenant`. Calls etcd's Auth API and prints
+ * the results.
+ */
 
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -39,15 +42,16 @@ export interface Verb {
 export function accountCommand(name: string, verbs: Readonly<Record<string, Verb>>): Command {
   const command = new Command(name).addHelpText(
     'afterAll',
-    '\nWhile access control is on, only the user root may do this: --url etcd://root@host:2379, with its password in HOLDFAST_PASSWORD',
+    '\nWhen access control is enabled, run this command as the root user: pass --url etcd://root@host:2379 and put the password in HOLDFAST_PASSWORD.',
   );
   for (const [word, verb] of Object.entries(verbs)) {
     const one = command
       .verb(word, verb.about)
       .option(...JSON_OPTION)
-      .option('--url <url>', `the server (default: HOLDFAST_URL, or ${DEFAULT_URL})`);
+      .option('--url <url>', `Connect to this server (default: HOLDFAST_URL or ${DEFAULT_URL})`);
     if (verb.takes) one.arguments(verb.takes);
-    if (verb.takes?.includes('<key>')) one.option('--prefix', 'all keys that begin with the key');
+    if (verb.takes?.includes('<key>'))
+      one.option('--prefix', 'Apply to every key that starts with <key>');
     one.handle((values) => runVerb(verb, one.args, values));
   }
   return command;
@@ -61,7 +65,7 @@ async function runVerb(
 ): Promise<number> {
   const url = serverUrl(values.url);
   if (!/^etcd/.test(url)) {
-    const message = `only a server has users: name one with --url, such as ${DEFAULT_URL}`;
+    const message = `Only etcd and Holdfast servers have users. Pass a server's address with --url, such as ${DEFAULT_URL}.`;
     throw new HoldfastError('unsupported', message);
   }
   await using kv = await openServer({
@@ -69,7 +73,10 @@ async function runVerb(
     callTimeout: SERVER_MS_MAX,
   });
   if (verb.needsTenants && !kv.tokenSigner) {
-    throw new HoldfastError('unsupported', 'etcd has no tenants: name a Holdfast server');
+    throw new HoldfastError(
+      'unsupported',
+      "etcd doesn't support tenants. Point --url at a Holdfast server.",
+    );
   }
   const result = await verb.run(kv.unary, args, values.prefix ?? false);
   const lines = Array.isArray(result) ? result : [];
@@ -83,7 +90,7 @@ async function openServer(config: EtcdConfig): Promise<EtcdKv> {
     return await EtcdKv.open(config);
   } catch (error) {
     if (!HoldfastError.is(error, 'unavailable')) throw error;
-    const text = `there is no answer from the server (${error.message}): start it with holdfast server run, or name another one with --url`;
+    const text = `The server didn't respond. Start it with "holdfast server run", or pass a different address with --url. Cause: ${error.message}`;
     throw new HoldfastError('unavailable', text, { cause: error });
   }
 }
@@ -111,11 +118,13 @@ export async function readPassword(name: string): Promise<string> {
     ? await askPassword(name)
     : (await text(stdin)).replace(/\r?\n$/, '');
   if (password) return password;
-  throw invalidArgument('the password on standard input is empty');
+  throw invalidArgument(
+    'The password is empty. Type it at the prompt or pipe it to standard input.',
+  );
 }
 
 async function askPassword(name: string): Promise<string> {
-  printPrompt(`password of ${name}: `);
+  printPrompt(`Password for ${name}: `);
   const output = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output, terminal: true });
   lines.once('SIGINT', () => lines.close());

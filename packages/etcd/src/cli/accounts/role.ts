@@ -1,4 +1,4 @@
-/** `holdfast server role`: roles, and the keys that they may read and write. */
+/** `holdfast server role`: manages roles and the keys that each role can read and write. */
 import { invalidArgument } from 'holdfast/backend';
 import { text, utf8 } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
@@ -10,14 +10,14 @@ const RIGHTS = ['read', 'write', 'readwrite'];
 
 const VERBS: Readonly<Record<string, Verb>> = {
   ls: {
-    about: 'list the roles',
+    about: 'List roles',
     async run(call) {
       const { roles } = await call(AuthService.RoleList, {}, READ);
       return roles.map((name) => ({ name }));
     },
   },
   show: {
-    about: 'show the keys of a role',
+    about: "Show a role's permissions",
     takes: '<role>',
     async run(call, [role = '']) {
       const { perm } = await call(AuthService.RoleGet, { role }, READ);
@@ -29,22 +29,22 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   add: {
-    about: 'add a role',
+    about: 'Add a role',
     takes: '<role>',
     run: (call, [name = '']) => call(AuthService.RoleAdd, { name }, WRITE),
   },
   rm: {
-    about: 'remove a role',
+    about: 'Remove a role',
     takes: '<role>',
     run: (call, [role = '']) => call(AuthService.RoleDelete, { role }, WRITE),
   },
   grant: {
-    about: 'give a role the right "read", "write" or "readwrite" on a key',
+    about: 'Give a role "read", "write", or "readwrite" permission on a key',
     takes: '<role> <right> <key>',
     async run(call, [name = '', right = '', key = ''], isPrefix) {
       const permType = RIGHTS.indexOf(right);
       if (permType < 0) {
-        const message = `the right is one of ${RIGHTS.join(', ')}, not ${JSON.stringify(right)}`;
+        const message = `Unknown permission ${JSON.stringify(right)}. Use one of ${RIGHTS.join(', ')}.`;
         throw invalidArgument(message);
       }
       const perm = { permType, ...keysOf(key, isPrefix) };
@@ -52,7 +52,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   revoke: {
-    about: 'take the right on a key from a role',
+    about: "Revoke a role's permission on a key",
     takes: '<role> <key>',
     async run(call, [role = '', key = ''], isPrefix) {
       await call(AuthService.RoleRevokePermission, { role, ...keysOf(key, isPrefix) }, WRITE);
@@ -69,10 +69,10 @@ function keysOf(
   return { key, rangeEnd: end };
 }
 
-export const command = accountCommand('role', VERBS).description(`manage the roles of users
+export const command = accountCommand('role', VERBS).description(`Manage roles and their permissions
 
   holdfast server role add orders
-  holdfast server role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
+  holdfast server role grant orders readwrite orders/ --prefix    # Allow every lock under "orders/"
   holdfast server role show orders
   holdfast server role revoke orders orders/ --prefix
   holdfast server role ls

@@ -1,4 +1,7 @@
-/** `holdfast server tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
+/**
+ * `holdfast server tenant`: manages a server's tenants. A user named `acme/ann` belongs to the
+ * tenant `acme`.
+ */
 import { invalidArgument } from 'holdfast/backend';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, readPassword, readUsers, type Verb, WRITE } from './accounts.ts';
@@ -9,7 +12,7 @@ const EVERYTHING = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
 
 const VERBS: Readonly<Record<string, Verb>> = {
   ls: {
-    about: 'list the tenants',
+    about: 'List tenants',
     needsTenants: true,
     async run(call) {
       const { users } = await call(AuthService.UserList, {}, READ);
@@ -18,18 +21,18 @@ const VERBS: Readonly<Record<string, Verb>> = {
     },
   },
   show: {
-    about: 'show the users of a tenant with their roles',
+    about: "Show a tenant's users and their roles",
     takes: '<tenant>',
     needsTenants: true,
     run: (call, [name]) => readUsers(call, `${name}/`),
   },
   add: {
-    about: 'add a tenant, with the password of its user "admin" on standard input',
+    about: 'Add a tenant, reading the password for its "admin" user from standard input',
     takes: '<tenant>',
     needsTenants: true,
     async run(call, [tenant = '']) {
       if (tenant.includes('/')) {
-        throw invalidArgument('the name of a tenant has no slash');
+        throw invalidArgument("A tenant name can't contain a slash.");
       }
       const name = `${tenant}/admin`;
       const password = await readPassword(name);
@@ -43,10 +46,11 @@ const VERBS: Readonly<Record<string, Verb>> = {
   },
 };
 
-export const command = accountCommand('tenant', VERBS).description(`manage the tenants of a server
+export const command = accountCommand('tenant', VERBS).description(`Manage a server's tenants
 
-  holdfast server tenant add acme < password-file   with a user "acme/admin", who may do everything in it
+  holdfast server tenant add acme < password-file
   holdfast server tenant ls
-  holdfast server tenant show acme                  its users with their roles
+  holdfast server tenant show acme
 
-Further users have names such as "acme/ann": see \`holdfast server user\`. docs/reference/server.md shows how to copy and delete a tenant.`);
+Adding the tenant "acme" creates the user "acme/admin", who has full access to that tenant's keys. To add more users, run
+\`holdfast server user add\` with a name such as "acme/ann". To copy or delete a tenant, see docs/reference/server.md.`);

@@ -1,6 +1,6 @@
 /**
- * Writes log lines in the JSON format of pino to standard error. Logging never blocks: if the reader of the log is too
- * slow, lines are dropped, and a later line contains their number. Secrets are removed.
+ * Writes logs to standard error in pino's JSON format, with secrets redacted. Logging never blocks.
+ * If the reader can't keep up, lines are dropped and a later line reports how many.
  */
 import { hostname } from 'node:os';
 import { systemClock } from 'holdfast/backend';

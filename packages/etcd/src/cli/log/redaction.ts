@@ -1,8 +1,9 @@
 /**
- * Converts values for the log: to JSON, with a limited size, and without secrets.
+ * Converts values to size-limited JSON for the log, and redacts secrets.
  *
- * Fields are redacted by their names. In texts, patterns find credentials in URLs and HTTP headers, and signed tokens. A
- * reader of the log could use a signed token at a guard until it expires. A fencing token is a number, and not secret.
+ * Fields are redacted by name. Strings are also scanned for signed tokens and for credentials in
+ * URLs and HTTP headers. Signed tokens are redacted because anyone reading the log could present
+ * one to a guard until it expires. A plain fencing token is just a number and isn't secret.
  */
 
 const REDACTED = '[redacted]';

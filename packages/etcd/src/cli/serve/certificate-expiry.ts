@@ -1,4 +1,7 @@
-/** Warns before the certificate of the server or the revocation list expires, because clients cannot connect then. */
+/**
+ * Warns before the server's certificate or revocation list expires, because clients can't connect
+ * once it does.
+ */
 import { X509Certificate } from 'node:crypto';
 import type { TlsOptions } from 'node:tls';
 
@@ -43,6 +46,6 @@ export function expiryWarnings(
     .map(({ option, untilMs }) => {
       const verb = wallMs < untilMs ? 'expires' : 'expired';
       const at = new Date(untilMs).toISOString();
-      return `the ${option} file ${verb} at ${at}; after that, new connections fail until you replace it`;
+      return `The ${option} file ${verb} at ${at}. Replace it, because new connections fail after that time.`;
     });
 }

@@ -1,4 +1,4 @@
-/** Reads certificates, keys and revocation lists again when their files change. */
+/** Reloads certificates, keys, and revocation lists when their files change. */
 import { createSecureContext, type TlsOptions } from 'node:tls';
 import type { Clock } from 'holdfast';
 import { type CertificateFiles, tlsFrom } from 'holdfast/internal';

@@ -1,4 +1,7 @@
-/** `holdfast server run`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
+/**
+ * `holdfast server run`: serves the etcd v3 protocol on one port, either from its own store or as a
+ * gateway to etcd.
+ */
 
 import { invalidArgument, parseDuration, systemClock } from 'holdfast/backend';
 import {
@@ -35,89 +38,124 @@ const FLUSH_MS = 1_000;
 const PROGRESS_INTERVAL_MS_MIN = 100;
 
 export const command = new Command('run')
-  .description(`serve the etcd v3 protocol
+  .description(`Run an etcd-compatible server
 
-  holdfast server run                                    on 127.0.0.1:2379, data in ./holdfast-data
-  holdfast server run --store etcd://a:2379,b:2379       as a gateway to a cluster
+  holdfast server run                                    # Listen on 127.0.0.1:2379 and use ./holdfast-data
+  holdfast server run --store etcd://a:2379,b:2379       # Act as a gateway to an etcd cluster
   holdfast server run --listen 0.0.0.0:2379 --cert server.pem --key server.key
 
-Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`)
-  .option('--store <url>', 'a directory, memory: or etcd://…', './holdfast-data')
-  .option('--listen <host:port>', 'or unix:PATH (default: 127.0.0.1:2379)')
-  .option('--advertise <urls>', 'the URLs that member lists show to clients, as http://HOST:PORT')
-  .option('--name <name>', 'the name of this member (default: "default")')
+The server speaks the etcd v3 protocol. You can also set any option with an environment variable, such as HOLDFAST_CLIENT_CA
+for --client-ca.`)
+  .option(
+    '--store <url>',
+    'Keep data in a directory, in memory (memory:), or in etcd (etcd://…)',
+    './holdfast-data',
+  )
+  .option(
+    '--listen <host:port>',
+    'Listen on this address, or on unix:PATH (default: 127.0.0.1:2379)',
+  )
+  .option(
+    '--advertise <urls>',
+    'Show clients these comma-separated URLs (http://HOST:PORT) in the member list',
+  )
+  .option('--name <name>', 'Set this server\'s name in the member list (default: "default")')
   .option(
     '--drain-delay <duration>',
-    'after SIGTERM: report "not ready", but serve',
+    'After SIGTERM, keep serving for this long while reporting "not ready"',
     duration,
     '0s',
   )
-  .option('--grace <duration>', 'then wait for running calls', duration, GRACE)
+  .option(
+    '--grace <duration>',
+    'After the drain delay, wait up to this long for calls in progress',
+    duration,
+    GRACE,
+  )
   .optionsGroup('TLS and access:')
-  .option('--cert <file>', 'use TLS; the files are read again when they change')
-  .option('--key <file>', 'the key of the certificate')
-  .option('--ciphers <list>', "ciphers of TLS 1.2 and older, in OpenSSL's names")
-  .option('--client-ca <file>', 'require client certificates that are signed by this CA')
-  .option('--client-crl <file>', 'refuse client certificates that are revoked in this list')
-  .option('--certificate-users', 'use the common name of a client certificate as the user')
+  .option(
+    '--cert <file>',
+    'Use TLS with this certificate, and reload the TLS files when they change',
+  )
+  .option('--key <file>', "Read the certificate's private key from this file")
+  .option('--ciphers <list>', 'Allow these ciphers (OpenSSL names) for TLS 1.2 and older')
+  .option('--client-ca <file>', 'Require client certificates signed by this CA')
+  .option('--client-crl <file>', 'Reject client certificates on this revocation list')
+  .option('--certificate-users', "Use a client certificate's common name as the user name")
   .option(
     '--password-length <n>',
-    'the shortest password for new users (default: 1)',
+    'Set the minimum length for new passwords (default: 1)',
     wholeNumber(1),
   )
-  .option('--insecure', 'allow a public address without TLS and access control')
+  .option('--insecure', 'Allow listening on a public address without TLS and access control')
   .optionsGroup('Limits:')
   .option(
     '--max-connections <n>',
-    'fewer if file descriptors are short (default: 10000)',
+    'Limit open connections (default: 10000, and lowered to fit the file descriptor limit)',
     wholeNumber(1),
   )
-  .option('--max-connections-per-address <n>', '(default: 5000)', wholeNumber(1))
+  .option(
+    '--max-connections-per-address <n>',
+    'Limit open connections from one address (default: 5000)',
+    wholeNumber(1),
+  )
   .option(
     '--client-memory <bytes>',
-    'for the incomplete requests, unread answers and watches of all clients (default: 256 MiB)',
+    "Limit the total memory for clients' incomplete requests, unread responses, and watches (default: 256 MiB)",
     wholeNumber(1),
   )
   .option(
     '--request-bytes <n>',
-    'keys and values in one request (default: 1.5 MiB)',
+    'Limit the size of the keys and values in one request (default: 1.5 MiB)',
     wholeNumber(1, 16 * 2 ** 20),
   )
-  .option('--transaction-operations <n>', '(default: 128)', wholeNumber(2))
-  .option('--tenant-keys <n>', 'for each tenant', wholeNumber())
-  .option('--tenant-bytes <n>', 'for each tenant', wholeNumber())
+  .option(
+    '--transaction-operations <n>',
+    'Limit the operations in one transaction (default: 128)',
+    wholeNumber(2),
+  )
+  .option('--tenant-keys <n>', 'Limit the number of keys per tenant', wholeNumber())
+  .option('--tenant-bytes <n>', 'Limit the bytes stored per tenant', wholeNumber())
   .option(
     '--tenant-revision-bytes <n>',
-    'bytes that each tenant may add to the past revisions of an etcd (default: 64 MiB)',
+    "Limit the bytes that each tenant can add to etcd's revision history (default: 64 MiB)",
     wholeNumber(),
   )
-  .option('--tenant-leases <n>', 'for each tenant', wholeNumber())
-  .option('--tenant-watches <n>', 'for each tenant', wholeNumber())
-  .option('--tenant-requests <n>', 'per second, for each tenant', wholeNumber())
+  .option('--tenant-leases <n>', 'Limit the number of leases per tenant', wholeNumber())
+  .option('--tenant-watches <n>', 'Limit the number of watches per tenant', wholeNumber())
+  .option('--tenant-requests <n>', "Limit each tenant's requests per second", wholeNumber())
   .optionsGroup('Store:')
   .option(
     '--quota-bytes <n>',
-    'memory for the store; 0: no limit (default: half of it, at most 2 GiB)',
+    "Limit the store's memory, or pass 0 for the 16 GiB maximum (default for a directory: half of the machine's memory, up to 2 GiB)",
     wholeNumber(),
   )
   .option(
     '--retain-revisions <n>',
-    'how many past revisions to keep; 0: no limit (default: 100000)',
+    'Keep this many past revisions, or pass 0 for no limit (default: 100000)',
     wholeNumber(),
   )
   .option(
     '--retain-bytes <n>',
-    'memory for past revisions; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
+    'Limit the memory for past revisions, or pass 0 for no limit (default: 1/8 of the quota, between 16 and 64 MiB)',
     wholeNumber(),
   )
   .option(
     '--progress-interval <duration>',
-    'how often to notify idle watches that ask for progress (default: 10m)',
+    'Set how often idle watches get the progress notifications they asked for (default: 10m)',
     progressInterval,
   )
-  .optionsGroup('Operation:')
-  .option('--metrics-listen <host:port>', 'health and metrics without TLS, on a separate port')
-  .option('--log-level <level>', THRESHOLDS.join(', '), oneOf(THRESHOLDS), 'info');
+  .optionsGroup('Monitoring:')
+  .option(
+    '--metrics-listen <host:port>',
+    'Serve health checks and metrics on a separate port, without TLS',
+  )
+  .option(
+    '--log-level <level>',
+    `Set the log level: ${THRESHOLDS.join(', ')}`,
+    oneOf(THRESHOLDS),
+    'info',
+  );
 command.hook('preAction', readEnvironment).handle(serveUntilSignal);
 
 type Values = typeof command.values;
@@ -210,7 +248,9 @@ function readEnvironment(): void {
 function isOn(name: string, value: string): boolean {
   if (/^(true|yes|on|1)$/i.test(value)) return true;
   if (/^(false|no|off|0)$/i.test(value)) return false;
-  throw invalidArgument(`the setting for --${name} is true or false, not ${value}`);
+  throw invalidArgument(
+    `The environment variable for --${name} must be true or false, but got ${value}.`,
+  );
 }
 
 function listenOn(value: string | undefined): NonNullable<ServeOptions['listen']> {
@@ -242,7 +282,7 @@ function refuseDatabase(url: string): void {
   const database = databaseOf(url);
   if (!database) return;
   throw invalidArgument(
-    `${database} needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --store a directory or etcd://…`,
+    `${database} doesn't need a Holdfast server. Pass its URL directly to connect() or --url, and view its locks with "holdfast console URL". To serve etcd clients, set --store to a directory or an etcd:// URL.`,
   );
 }
 
@@ -253,7 +293,7 @@ function storeOptions(url: string, settings: Values): Record<string, unknown> {
     if (value === undefined) continue;
     if (needsOwnStore && isEtcd(url)) {
       throw invalidArgument(
-        `${flagOf(name)} cannot be set here: set it at the store that --store names`,
+        `${flagOf(name)} can't be used when --store points to etcd. Configure this setting in etcd instead.`,
       );
     }
     options[option] = value;

@@ -1,4 +1,4 @@
-/** How the process of the server reacts to signals, and to a paused reader of its log. */
+/** Tests how the server process handles signals and a stalled log reader. */
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -69,7 +69,7 @@ async function servedCommonName(port: number): Promise<string> {
 }
 
 describe('signals', () => {
-  test('a second signal ends the process immediately, even while requests are running', async () => {
+  test('a second signal makes the process exit immediately, even while requests are running', async () => {
     const run = await started('--grace', '600s');
     const session = connectHttp2(`http://127.0.0.1:${run.port}`);
     session.on('error', () => {});
@@ -131,7 +131,9 @@ describe('signals', () => {
   );
 });
 
-/** Creates a pipe to a paused process. Blocking writes to it wait for ever when the pipe is full. */
+/**
+ * Creates a pipe to a paused process. Once the pipe is full, a blocking write to it hangs forever.
+ */
 async function stoppedReader(): Promise<{ log: number; reader: ChildProcess; read(): string }> {
   const pipe = join(directory, 'log');
   if (spawnSync('mkfifo', [pipe]).status !== 0) throw new Error('no pipe could be made');

@@ -1,6 +1,7 @@
 /**
- * Traces the server if the process was started with an OpenTelemetry SDK (`node --import ./tracing.js …`). The SDK can be
- * detected by the global variable of the API.
+ * Turns on tracing if the process was started with an OpenTelemetry SDK
+ * (`node --import ./tracing.js …`). We detect the SDK through the OpenTelemetry API's global
+ * variable.
  */
 import type { Tracer } from 'holdfast';
 import type { Log } from '../../server/serve.ts';
@@ -19,7 +20,11 @@ export async function tracerOfProcess(log: Log): Promise<Tracer | undefined> {
     return openTelemetry();
   } catch (error) {
     const reason = (error as Error).message;
-    log('warn', 'no tracing: @opentelemetry/api cannot be loaded beside holdfast', { reason });
+    log(
+      'warn',
+      "Tracing is off because @opentelemetry/api couldn't be loaded. Install it alongside holdfast.",
+      { reason },
+    );
     return undefined;
   }
 }

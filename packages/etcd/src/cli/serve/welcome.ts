@@ -11,7 +11,7 @@ export function welcome(url: string, isAccessControlOff: boolean): string[] {
   ];
   if (isAccessControlOff) {
     lines.push(
-      '  Access control is off: every client that can reach this address may do everything.',
+      '  Access control is off, so any client that can reach this address has full access.',
       '',
     );
   }

@@ -1,4 +1,4 @@
-/** Endpoints that fail, stall, or ask for credentials; on real etcd. */
+/** Tests the channel on real etcd with endpoints that fail, stall, or require credentials. */
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -75,7 +75,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     await watch.close();
   });
 
-  it('a silent connection is replaced, also with a single endpoint', async () => {
+  it('replaces an unresponsive connection, even with a single endpoint', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
@@ -113,7 +113,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
     const at = `127.0.0.1:${proxy.port}`;
-    // This clock stands still, so only the signal can end a call.
+    // This clock never advances, so only the signal can abort a call.
     const clock = new ManualClock();
     const kv = await opened(`etcd://${at}`, { clock });
     proxy.silence();

@@ -1,10 +1,11 @@
 /**
- * Sends calls to a cluster, over one connection to one member at a time, with failover to the next.
+ * Sends calls to a cluster. The channel connects to one member at a time and fails over to the
+ * next.
  *
- * A call is retried within its time limit if it certainly was not carried out, or if it changes nothing. A
- * write that may have been carried out fails with the outcome `unknown` and is never repeated. If a
- * connection does not answer in time, a new one to the next member replaces it, or to the same one if there
- * is only one. So a dead connection costs one wait of limited length.
+ * A call is retried until its timeout if it's read-only or definitely wasn't executed. A write that
+ * might have been executed is never retried, and fails with the outcome `unknown`. When a
+ * connection stops responding, the channel connects to the next member (or reconnects, if there's
+ * only one), so a dead connection costs a single bounded wait.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';

@@ -10,7 +10,10 @@ test('a URL lists endpoints, whose port is 2379 unless they name one', () => {
 });
 
 test.each(['a:0', 'a:65536', 'a:b', ':2379', '::1', 'a,'])('%s is not an endpoint', (hosts) => {
-  const refusal = { code: 'invalid-argument', message: expect.stringContaining('not host:port') };
+  const refusal = {
+    code: 'invalid-argument',
+    message: expect.stringContaining('not a valid endpoint'),
+  };
   expect(() => parseEtcdUrl(`etcd://${hosts}`)).toThrow(expect.objectContaining(refusal));
 });
 

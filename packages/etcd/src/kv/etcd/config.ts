@@ -1,4 +1,4 @@
-/** The options of an etcd kv, and its URL. */
+/** Defines the etcd kv's options and parses etcd URLs. */
 
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
@@ -69,12 +69,14 @@ export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig
   const match = /^(etcds?):\/\/(?:([^/?]*)@)?([^/?#@]+)\/?(\?.*)?$/.exec(url);
   if (!match) {
     throw invalidArgument(
-      `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379, and %2F for a slash in a password`,
+      `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL. Use etcd://host:2379 or etcd://a:2379,b:2379,c:2379. If the password contains a slash, encode it as %2F.`,
     );
   }
   const [, scheme, credentials, hosts = '', query] = match;
   if (query && scheme === 'etcd') {
-    throw invalidArgument('only etcds:// takes parameters; write %3F for a "?" in a password');
+    throw invalidArgument(
+      'Only etcds:// URLs accept query parameters. If the password contains a "?", encode it as %3F.',
+    );
   }
   const [user, password] = (credentials ?? '').split(/:(.*)/s, 2).map((part) => decode(part));
   return {
@@ -89,7 +91,7 @@ function readTls(query: string | undefined, given: TlsOptions | undefined): TlsO
   try {
     return clientTls(new URLSearchParams(query), given);
   } catch (error) {
-    throw invalidArgument(`cannot use the TLS files of the URL: ${(error as Error).message}`);
+    throw invalidArgument(`Can't use the TLS files named in the URL: ${(error as Error).message}`);
   }
 }
 
@@ -98,7 +100,9 @@ function parseEndpoint(text: string): Endpoint {
   const port = Number(match?.[2] ?? DEFAULT_PORT);
   const host = match?.[1]?.replace(/^\[|\]$/g, '');
   if (!host || port < 1 || port > 65_535) {
-    throw invalidArgument(`${JSON.stringify(text)} is not host:port`);
+    throw invalidArgument(
+      `${JSON.stringify(text)} is not a valid endpoint. Use the form host:port.`,
+    );
   }
   return { host, port };
 }

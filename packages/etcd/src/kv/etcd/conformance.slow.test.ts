@@ -1,6 +1,6 @@
 /**
- * The conformance suite on real etcd. All cases run on one member. Cases that replication could break also
- * run on three members.
+ * Runs the kv conformance suite on real etcd. Every case runs on a single member, and cases that
+ * replication could break also run on a three-member cluster.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';

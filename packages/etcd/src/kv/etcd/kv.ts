@@ -1,8 +1,9 @@
 /**
- * The kv for an etcd cluster or a Holdfast server.
+ * Implements the kv contract as a client for an etcd cluster or a Holdfast server.
  *
- * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
- * adds the epoch number (`epoch/epoch.ts`), failover, and watches that survive their connection.
+ * The contract mirrors etcd's operations, so most of this code just converts requests and
+ * responses. It adds the epoch number (see `epoch/epoch.ts`), failover, and watches that survive a
+ * lost connection.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -213,13 +214,18 @@ export class EtcdKv implements Kv {
     const start = this.#enter(signal);
     const { id = 0n, ttlMs } = request;
     if (!Number.isFinite(ttlMs)) {
-      throw invalidArgument(`a lease cannot live ${ttlMs} ms`);
+      throw invalidArgument(`${ttlMs} ms is not a valid lease TTL.`);
     }
     if (id < 0n || id > LEASE_ID_MAX) {
-      throw invalidArgument(`${id} is not a lease id: 1 to 2^63-1, or 0 for any`);
+      throw invalidArgument(
+        `${id} is not a valid lease ID. Use a value from 1 to 2^63-1, or 0 to have one assigned.`,
+      );
     }
     if (ttlMs > LEASE_TTL_MS_MAX) {
-      throw new HoldfastError('lease-ttl-too-large', 'the lease would live too long');
+      throw new HoldfastError(
+        'lease-ttl-too-large',
+        'The lease TTL is too long. Use a shorter TTL.',
+      );
     }
     const wanted = Math.max(ttlToWire(ttlMs), ttlToWire(this.capabilities.leaseTtlMsMin));
     const { header, ID, TTL } = await this.#channel.unary(
@@ -270,7 +276,10 @@ export class EtcdKv implements Kv {
       { effect: 'read', signal },
     );
     if (found.TTL < 0) {
-      throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
+      throw new HoldfastError(
+        'lease-not-found',
+        `Lease ${leaseHex(id)} doesn't exist. It may have expired or been revoked.`,
+      );
     }
     return {
       header: this.#epoch.header(found.header),
@@ -328,7 +337,7 @@ export class EtcdKv implements Kv {
     if (!this.#epoch.serverSendsEpoch) {
       throw new HoldfastError(
         'unsupported',
-        'this is etcd, not a Holdfast server: back it up with etcdctl snapshot save',
+        'This is etcd, not a Holdfast server. Back it up with "etcdctl snapshot save".',
       );
     }
     refProcess();
@@ -449,7 +458,7 @@ export class EtcdKv implements Kv {
   async #addCompactRevision(error: unknown): Promise<never> {
     if (!HoldfastError.is(error, 'compacted')) throw error;
     const compactRevision = await findCompactRevision(this.#channel, this.#clock);
-    const message = `the revision has been compacted; the oldest readable is ${compactRevision}`;
+    const message = `The requested revision has been compacted. The oldest readable revision is ${compactRevision}.`;
     throw new HoldfastError('compacted', message, { compactRevision, cause: error });
   }
 }

@@ -1,4 +1,4 @@
-/** Reads what a member reports about itself. Some releases of etcd, such as 3.5.30, show that only to root. */
+/** Reads a cluster member's status. Some etcd releases, such as 3.5.30, only let root read it. */
 import { HoldfastError } from 'holdfast';
 import type { StatusResponse } from '../../wire/messages/gen/rpc.ts';
 import { MaintenanceService } from '../../wire/messages/methods.ts';

@@ -1,4 +1,7 @@
-/** Names the keys of a refused request, because servers do not say which of them the user may not use. */
+/**
+ * Adds a request's keys to its permission error, because servers don't say which key the user can't
+ * access.
+ */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, text } from 'holdfast/internal';
@@ -28,14 +31,15 @@ export function nameRefusedKeys(
   if (keys.length === 0) return error;
   const places = new Set(keys.map(placeOf));
   const all = [...places].map((place) => JSON.stringify(place)).join(', ');
-  const message = `${error.message}: the user must be allowed to read and write ${all}`;
+  const message = `${error.message.replace(/\.$/, '')}. The user must be allowed to read and write ${all}.`;
   const { outcome, details } = error;
   return new HoldfastError(error.code, message, { ...details, outcome, cause: error });
 }
 
 /**
- * The prefix to permit: lock requests are below their name, and the records of most primitives below `.holdfast/<kind>/<name>/`.
- * The keys of sessions and candidates go on with a lease, which differs for each session.
+ * Returns the prefix that the user needs permission for. Lock requests live under the lock's name,
+ * and most primitives keep their records under `.holdfast/<kind>/<name>/`. Session and candidate
+ * keys are cut off before the lease ID, which is different for every session.
  */
 function placeOf(key: Bytes): string {
   const [place] = PLACE.exec(text(key))!;

@@ -22,11 +22,12 @@ export async function renewLease(
     answer.reject(new HoldfastError('unavailable', message, { outcome: 'unknown' }));
   const { call, connection } = await channel.stream(LeaseService.LeaseKeepAlive, {
     onMessage: (response) => answer.resolve(response),
-    onEnd: (error) => (error ? answer.reject(error) : fail('the server ended the renewal')),
+    onEnd: (error) =>
+      error
+        ? answer.reject(error)
+        : fail('The server closed the stream before confirming the lease renewal.'),
   });
-  const cancel = clock.wakeAt(clock.now() + limitMs, () =>
-    fail('a renewal was not answered in time'),
-  );
+  const cancel = clock.wakeAt(clock.now() + limitMs, () => fail('The lease renewal timed out.'));
   try {
     call.send({ ID: id });
     const response = await answer.promise;
@@ -41,7 +42,10 @@ export async function renewLease(
     // Servers limit how many calls a client may cancel.
     call.halfClose();
   }
-  throw new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
+  throw new HoldfastError(
+    'lease-not-found',
+    `Lease ${leaseHex(id)} doesn't exist. It may have expired or been revoked.`,
+  );
 }
 
 /** The number of leases whose limits are kept. The oldest one is forgotten first. */

@@ -1,4 +1,4 @@
-/** The extensions of Holdfast servers to the etcd protocol: the backend ID, and signed tokens. */
+/** The client side of Holdfast's extensions to the etcd protocol: backend IDs and signed tokens. */
 import { HoldfastError } from 'holdfast';
 import { ExtensionsService } from '../../wire/messages/methods.ts';
 import { attachedStatus, FAILED_PRECONDITION } from '../../wire/messages/status.ts';
@@ -17,7 +17,7 @@ export async function readBackendId(channel: Channel): Promise<string | undefine
 
 export function createTokenSigner(channel: Channel): TokenSigner {
   return {
-    // Signing changes nothing, so the request may be repeated.
+    // Signing doesn't change anything, so the request is safe to retry.
     async signToken(request, { signal } = {}) {
       const signedToken = await channel
         .unary(ExtensionsService.SignToken, request, { effect: 'read', signal })

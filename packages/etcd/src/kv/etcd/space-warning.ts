@@ -1,6 +1,6 @@
 /**
- * Warns before the space of etcd is used up. etcd keeps all revisions until they are compacted, and refuses writes
- * when it has reached its quota.
+ * Warns before etcd runs out of space. etcd keeps every revision until it's compacted, and rejects
+ * writes once it reaches its quota.
  */
 import type { Clock } from 'holdfast';
 import { MaintenanceService } from '../../wire/messages/methods.ts';
@@ -22,8 +22,8 @@ export function watchSpace(
     if (dbSize < LARGE_BYTES) return;
     const size = `${(dbSize / 2 ** 30).toFixed(1)} GiB`;
     onWarning(
-      `the etcd database has ${size}, and etcd refuses writes at its quota (2 GiB unless set): ` +
-        'start etcd with --auto-compaction-retention=1h, then defragment it',
+      `The etcd database has grown to ${size}, and etcd rejects writes once it reaches its quota (2 GiB by default). ` +
+        'Start etcd with --auto-compaction-retention=1h, then defragment it.',
     );
   };
   const schedule = (): void => {

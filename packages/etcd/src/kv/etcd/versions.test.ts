@@ -6,10 +6,10 @@ it('names releases with known faults and lines that have ended, and nothing else
     expect(versionWarning(fine), fine).toBeUndefined();
   }
   for (const faulty of ['3.5.32', '3.6.0', '3.6.13', '3.7.0']) {
-    expect(versionWarning(faulty), faulty).toMatch(/known faults/);
+    expect(versionWarning(faulty), faulty).toMatch(/known bugs/);
   }
   for (const ended of ['3.4.45', '3.3.27', '2.3.8', 'unknown', '']) {
-    expect(versionWarning(ended), ended).toMatch(/not maintained/);
+    expect(versionWarning(ended), ended).toMatch(/no longer maintained/);
   }
 });
 

@@ -1,4 +1,4 @@
-/** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
+/** The format of a server's data directory. See `mvcc/layout.ts` for the records it contains. */
 
 import { invalidArgument } from 'holdfast/backend';
 import {
@@ -56,7 +56,7 @@ function beginEpoch(table: Table, known: KnownEpoch, wallMs: number): State {
   const highest = Math.max(state.epochNumber, known.epochNumber);
   const epochNumber = Math.max(highest + (isClockBehind ? 1 : 0), epochNumberByClock(wallMs));
   if (epochNumber > EPOCH_NUMBER_MAX) {
-    throw invalidArgument(`there is no epoch number after ${EPOCH_NUMBER_MAX}`);
+    throw invalidArgument(`The epoch number can't go above ${EPOCH_NUMBER_MAX}.`);
   }
   const first = revisionAfterLoss(revision, wallMs);
   // A watch from the lost epoch then fails with `compacted`, instead of waiting for a revision with another meaning.

@@ -1,4 +1,4 @@
-/** The embedded kv on files: `mvcc` on a durable store that this process owns. */
+/** The file-backed embedded kv. It runs `mvcc` on a durable store that this process owns. */
 
 import { HoldfastError } from 'holdfast';
 import { systemClock, withOutcome } from 'holdfast/backend';

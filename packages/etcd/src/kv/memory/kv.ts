@@ -1,4 +1,4 @@
-/** The kv in memory, for tests and simulations. Its data ends with the process. */
+/** An in-memory kv for tests and simulations. Its data is lost when the process exits. */
 
 import { KEY_BYTES_MAX } from 'holdfast/internal';
 import { type EmbeddedKv, embeddedKv } from '../embedded.ts';

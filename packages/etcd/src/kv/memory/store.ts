@@ -1,4 +1,4 @@
-/** A store in memory. Its kv passes the same conformance suite as the others. */
+/** An in-memory store. The kv built on it passes the same conformance suite as every other kv. */
 import { backendClosed } from 'holdfast/backend';
 import {
   OrderedTable,

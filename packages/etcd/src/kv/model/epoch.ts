@@ -17,6 +17,6 @@ export function epochMetadata(epochNumber: number): typeof lastMetadata {
 export function checkEpoch(readInEpoch: number | undefined, presentNumber: number): void {
   if (readInEpoch === undefined || readInEpoch >= presentNumber) return;
   const text =
-    'the keys were read in an earlier epoch, whose revisions may repeat; read them again';
+    'The keys were read in an earlier epoch, so their revisions may have been reused. Read them again.';
   throw new HoldfastError('compacted', text);
 }

@@ -1,6 +1,7 @@
 /**
- * The error codes of etcd's data model. The server needs them to answer as etcd does. Users of the library never see them:
- * the backend translates each into a code of the library.
+ * Error codes from etcd's data model, which the server needs so that it can respond the way etcd
+ * does. Library users never see them, because the backend translates each one into a public error
+ * code.
  */
 import { HoldfastError } from 'holdfast';
 import type { PrivateErrorCodes } from 'holdfast/internal';
@@ -34,7 +35,7 @@ declare module 'holdfast' {
   }
 }
 
-/** Gives an error of etcd's data model the library's code, and returns any other value as it is. */
+/** Converts a kv error to the library's public error code. Returns any other value unchanged. */
 export function toLibraryError(error: unknown): unknown {
   if (!HoldfastError.is(error) || !Object.hasOwn(KV_ERROR_CODES, error.code)) return error;
   const { code, message, outcome } = error;

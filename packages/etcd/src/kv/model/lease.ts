@@ -1,6 +1,6 @@
 /**
- * Leases. A lease has a time to live, and its keys are deleted when it ends; this is how a lock expires. The embedded
- * stores decide that in `mvcc/lease-manager.ts`.
+ * Lease types. A lease has a time to live (TTL), and its keys are deleted when it expires or is
+ * revoked. That's how locks expire. The embedded stores implement this in `mvcc/lease-manager.ts`.
  */
 
 import type { Random } from 'holdfast/backend';

@@ -1,6 +1,7 @@
 /**
- * The metadata key under which a client sends its last login token, even if expired, when it logs in again. With that
- * token, password guesses of other clients at the same address do not delay the login. The key is not `token`, because
- * etcd before version 3.5 refuses a login with an expired `token`.
+ * The metadata key that carries a client's previous login token, even an expired one, when it logs
+ * in again. Presenting the token keeps the login from being throttled when other clients at the
+ * same address are guessing passwords. We can't use `token` for this, because etcd before 3.5
+ * rejects a login with an expired `token`.
  */
 export const LAST_TOKEN_HEADER = 'holdfast-last-token';

@@ -1,4 +1,4 @@
-/** Keys that Holdfast stores among the keys of its users, because every kv supports that. */
+/** Holdfast's internal keys. They're stored alongside user keys because that works on every kv. */
 import { type Bytes, utf8 } from 'holdfast/internal';
 
 /**

@@ -11,7 +11,7 @@ import {
   prefixRange,
 } from './range.ts';
 
-/** Few byte values, so that prefixes, neighbours and 0xff meet often. */
+/** Uses only a few byte values, so that prefixes, adjacent keys, and 0xff come up often. */
 const key = (minLength = 0): fc.Arbitrary<Bytes> =>
   fc
     .array(fc.constantFrom(0, 1, 0x61, 0xfe, 0xff), { minLength, maxLength: 4 })

@@ -1,7 +1,8 @@
 /**
- * Key ranges in two forms. `KeyRange` is the form of requests: without an `end` it is a single key, and an
- * `end` of one zero byte means "all keys from `key` on". `Interval` is the parsed form. All code uses it, so
- * that evaluation and authorization cannot interpret a request differently.
+ * Key ranges come in two forms. Requests use `KeyRange`, where a missing `end` means a single key
+ * and an `end` of one zero byte means every key from `key` onward. `Interval` is the parsed form.
+ * All other code uses `Interval`, so evaluation and authorization can't interpret a request
+ * differently.
  */
 import { type Bytes, compareBytes, equalBytes } from 'holdfast/internal';
 

@@ -1,10 +1,14 @@
 /**
- * Keeps Holdfast servers from being each other's store. Servers in front of etcd may list each other, or themselves,
- * as endpoints by mistake. Without etcd, a request would then circulate between them for ever.
+ * Prevents a Holdfast server from using another Holdfast server as its store. Gateways to etcd
+ * might list each other, or themselves, as endpoints by mistake. If etcd then went down, a request
+ * would loop between them forever.
  */
 import { HoldfastError } from 'holdfast';
 
-/** The metadata key that a client of etcd sends if a Holdfast server uses it. Such servers refuse these requests. */
+/**
+ * The metadata key that a Holdfast server sends with requests to its store. Holdfast servers reject
+ * any request that carries it.
+ */
 export const SERVER_HEADER = 'holdfast-server';
 
 export const NOT_A_STORE =

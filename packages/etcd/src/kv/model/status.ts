@@ -1,4 +1,4 @@
-/** What a kv reports about itself. */
+/** The status and metrics that a kv reports. */
 import type { Header, Revision } from './transaction.ts';
 
 export const ALARM_NAMES = ['no-space', 'corrupt'] as const;

@@ -1,4 +1,4 @@
-/** The tokens of a kv, and their signatures. */
+/** A kv's fencing tokens, and the types for signing them. */
 import type { SignedToken, Token } from 'holdfast';
 import type { Bytes } from 'holdfast/internal';
 

@@ -1,4 +1,7 @@
-/** The data model of the store: keys, ranges and transactions, with their requests and results. */
+/**
+ * The store's data model: keys, ranges, and transactions, along with their request and result
+ * types.
+ */
 import type { Bytes } from 'holdfast/internal';
 import type { KeyRange } from './range.ts';
 
@@ -107,8 +110,8 @@ export type Operation = PlainOperation | NestedTransaction;
 export type CompareResult = '=' | '!=' | '<' | '>';
 
 /**
- * A condition on a key, or on every key of a range. Embedded stores refuse a transaction that writes if it has to
- * visit more than 10,000 keys of ranges, because all other writes wait meanwhile.
+ * A condition on a key, or on every key in a range. Embedded stores reject a write transaction that
+ * has to visit more than 10,000 keys in ranges, because it blocks all other writes while it runs.
  */
 export type Compare = KeyRange & { readonly result: CompareResult } & (
     | { readonly target: 'version' | 'create' | 'mod'; readonly value: number }

@@ -1,4 +1,6 @@
-/** Answers questions about a transaction that concern both branches and all nested transactions. */
+/**
+ * Helpers that inspect a whole transaction, including both branches and all nested transactions.
+ */
 import type { KeyRange } from './range.ts';
 import type { Compare, Operation, PlainOperation, TxnRequest } from './transaction.ts';
 

@@ -49,7 +49,7 @@ test('a record of any size is read: what a lease took along when it ended is one
   expect(entries.map(({ value }) => value.length)).toContain(80 * 2 ** 20);
 });
 
-test('chunks stay within 32 KiB, also for values that are larger', () => {
+test('chunks stay within 32 KiB, even for larger values', () => {
   for (const chunk of dump(table(5, 100_000))) expect(chunk.length).toBeLessThanOrEqual(32_768);
 });
 

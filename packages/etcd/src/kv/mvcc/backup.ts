@@ -1,4 +1,4 @@
-/** What the backup of a key-value store contains. */
+/** Selects the records that go into a key-value store's backup. */
 import {
   type BackupEntry,
   type Bytes,

@@ -1,6 +1,6 @@
 /**
- * Validates requests without reading the store: types, sizes, limits and duplicate keys. Invalid requests
- * throw a HoldfastError.
+ * Validates a request's types, sizes, and limits, and checks for duplicate keys, without reading
+ * the store. Throws a HoldfastError if the request is invalid.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -41,10 +41,10 @@ export function checkRange(request: RangeRequest): void {
   checkNumber(request.maxCreateRevision, 'maxCreateRevision');
   const { sortTarget, sortOrder } = request;
   if (sortTarget !== undefined && !SORT_TARGETS.has(sortTarget)) {
-    throw invalidArgument(`"${sortTarget}" is not a sort target`);
+    throw invalidArgument(`"${sortTarget}" is not a valid sort target.`);
   }
   if (sortOrder !== undefined && sortOrder !== 'ascend' && sortOrder !== 'descend') {
-    throw invalidArgument(`"${sortOrder}" is not a sort order`);
+    throw invalidArgument(`"${sortOrder}" is not a valid sort order.`);
   }
 }
 
@@ -66,7 +66,7 @@ export function checkTxn(request: TxnRequest, limits: Limits): TxnCounts {
   if (bytes > limits.requestBytesMax) {
     throw new HoldfastError(
       'request-too-large',
-      `the request has ${bytes} bytes of keys and values; ${limits.requestBytesMax} are allowed`,
+      `The request has ${bytes} bytes of keys and values, but the limit is ${limits.requestBytesMax}.`,
     );
   }
   // A single write, the common case, has no duplicates.
@@ -120,7 +120,7 @@ class TxnCheck implements TxnCounts {
     if (longest > operationsMax) {
       throw new HoldfastError(
         'too-many-operations',
-        `${longest} operations in one list of a transaction; ${operationsMax} are allowed here`,
+        `The transaction has ${longest} operations in one list, but the limit for that list is ${operationsMax}.`,
       );
     }
     this.#count(compare.length + success.length + failure.length);
@@ -142,7 +142,7 @@ class TxnCheck implements TxnCounts {
     if (this.operations <= most) return;
     throw new HoldfastError(
       'too-many-operations',
-      `the transaction has more than ${most} comparisons and operations in all its lists; send it in parts`,
+      `The transaction has more than ${most} comparisons and operations in total. Split it into smaller transactions.`,
     );
   }
 
@@ -163,27 +163,27 @@ class TxnCheck implements TxnCounts {
       case 'txn':
         return this.level(operation, nestedMax);
       default:
-        throw invalidArgument('a transaction holds an unknown operation');
+        throw invalidArgument('The transaction contains an unknown operation.');
     }
   }
 }
 
 function checkPut(put: PutOperation, limits: Limits): number {
   checkKey(put.key);
-  if (put.value !== undefined) checkBytes(put.value, 'a value');
+  if (put.value !== undefined) checkBytes(put.value, 'A value');
   if (put.lease !== undefined) checkLease(put.lease);
   // Zero bytes count twice, so a key of up to half the limit is always short enough.
   if (put.key.length * 2 > limits.keyBytesMax && escapedLength(put.key) > limits.keyBytesMax) {
     throw new HoldfastError(
       'key-too-large',
-      `the key has ${put.key.length} bytes; ${limits.keyBytesMax} are allowed, zero bytes counting twice`,
+      `The key is ${put.key.length} bytes long, but the limit is ${limits.keyBytesMax}. Each zero byte counts twice.`,
     );
   }
   if (put.ignoreValue && put.value !== undefined && put.value.length > 0) {
-    throw new HoldfastError('value-provided', 'a put with ignoreValue must not have a value');
+    throw new HoldfastError('value-provided', 'A put with ignoreValue must not have a value.');
   }
   if (put.ignoreLease && put.lease !== undefined && put.lease !== 0n) {
-    throw new HoldfastError('lease-provided', 'a put with ignoreLease must not have a lease');
+    throw new HoldfastError('lease-provided', 'A put with ignoreLease must not have a lease.');
   }
   return put.key.length + (put.value?.length ?? 0);
 }
@@ -191,13 +191,13 @@ function checkPut(put: PutOperation, limits: Limits): number {
 function checkCompare(condition: Compare): number {
   checkKeyRange(condition);
   if (!RESULTS.has(condition.result)) {
-    throw invalidArgument(`"${condition.result}" is not a comparison`);
+    throw invalidArgument(`"${condition.result}" is not a valid comparison operator.`);
   }
   if (!TARGETS.has(condition.target)) {
-    throw invalidArgument(`"${condition.target}" cannot be compared`);
+    throw invalidArgument(`"${condition.target}" is not a valid comparison target.`);
   }
   const { key, target, value } = condition;
-  if (target === 'value') checkBytes(value, 'a value');
+  if (target === 'value') checkBytes(value, 'A value');
   else if (target === 'lease') checkLease(value);
   else checkNumber(value, target);
   return key.length + (target === 'value' ? value.length : 8);
@@ -207,27 +207,27 @@ function checkCompare(condition: Compare): number {
 
 function checkBytes(value: Bytes, what: string): void {
   if (value instanceof Uint8Array) return;
-  throw invalidArgument(`${what} must be a Uint8Array, not a ${typeof value}`);
+  throw invalidArgument(`${what} must be a Uint8Array, but got type ${typeof value}.`);
 }
 
 export function checkLease(id: LeaseId): void {
   if (typeof id === 'bigint') return;
-  throw invalidArgument(`a lease id must be a bigint, not a ${typeof id}`);
+  throw invalidArgument(`A lease ID must be a bigint, but got type ${typeof id}.`);
 }
 
 export function checkNumber(value: number | undefined, name: string): void {
   if (value === undefined || Number.isInteger(value)) return;
-  throw invalidArgument(`${name} must be a whole number, not the ${typeof value} ${value}`);
+  throw invalidArgument(`${name} must be a whole number, but got the ${typeof value} ${value}.`);
 }
 
 function checkKeyRange({ key, end }: KeyRange): void {
   checkKey(key);
-  if (end !== undefined) checkBytes(end, 'the end of a range');
+  if (end !== undefined) checkBytes(end, 'The end of a range');
 }
 
 function checkKey(key: Bytes): void {
-  checkBytes(key, 'a key');
-  if (key.length === 0) throw new HoldfastError('key-empty', 'a key must have at least one byte');
+  checkBytes(key, 'A key');
+  if (key.length === 0) throw new HoldfastError('key-empty', "A key can't be empty.");
 }
 
 type WriteOperation = PutOperation | DeleteOperation;
@@ -319,7 +319,7 @@ class DuplicateCheck {
     if (this.#rangeChecks > RANGE_CHECKS_MAX) {
       throw new HoldfastError(
         'too-many-operations',
-        'the transaction puts too many keys beside ranges that it deletes; send it in parts',
+        'The transaction combines too many puts with range deletes. Split it into smaller transactions.',
       );
     }
     for (const [name, position] of puts) {
@@ -357,5 +357,8 @@ function bySize(a: Writes, b: Writes): [small: Writes, large: Writes] {
 
 function refuse(name: string): never {
   const key = printable(fromBinaryString(name));
-  throw new HoldfastError('duplicate-key', `the transaction writes ${key} twice`);
+  throw new HoldfastError(
+    'duplicate-key',
+    `The transaction writes ${key} twice. Each key can only be written once.`,
+  );
 }

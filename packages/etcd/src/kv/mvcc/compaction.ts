@@ -1,7 +1,7 @@
 /**
- * Compaction: removes past revisions. First the compact revision is raised in one durable commit. Then the log
- * before it is removed in small steps, so that no commit takes long. The remaining log shows where to
- * continue after a restart.
+ * Compaction removes past revisions. We first raise the compact revision in one durable commit, and
+ * then delete the older log entries in small steps so that no commit takes long. After a restart,
+ * the remaining entries show where to resume.
  */
 
 import type { Table, TableReader } from 'holdfast/internal';

@@ -1,4 +1,4 @@
-/** Evaluates the comparisons of transactions on stored records. */
+/** Evaluates a transaction's comparisons against stored records. */
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import type { Compare } from '../model/transaction.ts';
 import {

@@ -1,4 +1,7 @@
-/** Small requests that need much memory run a few at a time. Waiting requests hold none of that memory. */
+/**
+ * Tests that small requests that need a lot of memory run a few at a time, and don't hold that
+ * memory while they wait.
+ */
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { type Clock, ManualClock } from '../../../../holdfast/src/base/clock.ts';

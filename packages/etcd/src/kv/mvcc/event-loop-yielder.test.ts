@@ -1,4 +1,4 @@
-/** Calls that are answered from memory let the event loop run. */
+/** Tests that calls served from memory don't starve the event loop. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';

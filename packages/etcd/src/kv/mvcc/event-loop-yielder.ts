@@ -1,7 +1,7 @@
 /**
- * Makes calls wait for the event loop when it has not run for some milliseconds. Calls that are answered from
- * memory settle without a turn of the event loop, so a program that polls would otherwise stop all timers,
- * signals and sockets of its process, and lose its session.
+ * Makes calls yield to the event loop if it hasn't run for a few milliseconds. Calls served from
+ * memory settle without an event loop turn, so a polling loop would otherwise starve the process's
+ * timers, signals, and sockets, and lose its session.
  */
 import type { Clock } from 'holdfast';
 

@@ -1,19 +1,21 @@
 /**
- * The keys and records in the ordered table of a store.
+ * Defines how keys and records are laid out in a store's ordered table.
  *
  *   k <key>              the live key:  mod create version lease value
- *   r <rev>              the log:       what this revision changed, in order, each change with the
- *                                       version it left behind and the version it replaced
+ *   r <rev>              the log:       this revision's changes, in order, each with the key's
+ *                                       new version and the version it replaced
  *   l <lease id>         a lease:       ttl remaining
  *   a <lease id> <key>   key attached to the lease
  *   s                    the state:     revision compacted epochNumber alarms
- *   c                    the identity of the store
+ *   c                    the store's identity
  *
- * The log has the version before and after each change, so it contains all past revisions. Watches read their
- * events from it. A read at revision R takes the live keys, and undoes the changes after R with the log.
+ * The log records the version before and after each change, so it covers all past revisions.
+ * Watches read their events from it. To read at revision R, we start from the live keys and use the
+ * log to undo every change after R.
  *
- * So reads of the newest revision use only `k`, and deleted keys do not slow them down. Old versions are
- * written at the end of the log and not all over the table, and compaction removes the beginning of the log.
+ * With this layout, reads at the latest revision only touch `k`, so deleted keys don't slow them
+ * down. Old versions are appended to the log instead of being scattered across the table, and
+ * compaction just trims the start of the log.
  */
 import {
   allocate,

@@ -1,4 +1,4 @@
-/** After a pause, the server reads the waiting renewals before it ends leases. */
+/** Tests that after a pause, the server processes pending renewals before it expires leases. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { turn } from '../../../../../test/support/waiting.ts';
@@ -173,7 +173,7 @@ it('an id that is granted again right after its lease was revoked, twice, keeps 
   expect(await living()).toEqual([id]);
 });
 
-it('a lease whose end had begun before a restart cannot be renewed, and ends with all its keys', async () => {
+it("a lease that started expiring before a restart can't be renewed, and is removed with all its keys", async () => {
   const store = new MemoryStore();
   const open = (): Promise<LocalKv> =>
     LocalKv.open({ ...embeddedOptions({ clock }, 1_000), store, term: 1n });

@@ -1,4 +1,6 @@
-/** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
+/**
+ * Grants, renews, and revokes a store's leases, and deletes expired leases along with their keys.
+ */
 
 import { type Clock, HoldfastError } from 'holdfast';
 import { invalidArgument, type Random } from 'holdfast/backend';
@@ -80,7 +82,7 @@ export class LeaseManager {
     }
   }
 
-  /** Stores the remaining time of each lease, unless the lease was renewed meanwhile. */
+  /** Stores each lease's remaining time, unless the lease was renewed in the meantime. */
   async #storeExpiry(leases: readonly Lease[]): Promise<void> {
     const { clock } = this.#options;
     await this.#committer().submit((writer) => {
@@ -104,7 +106,7 @@ export class LeaseManager {
       admit(writer);
       const id = request.id || this.#freeId();
       if (this.leases.taken(id)) {
-        throw new HoldfastError('lease-exists', `lease ${id.toString(16)} already exists`);
+        throw new HoldfastError('lease-exists', `Lease ${id.toString(16)} already exists.`);
       }
       writer.table.put(leaseKey(id), encodeLease({ ttlMs, remainingMs: ttlMs }));
       const granted = this.leases.add(id, ttlMs, ttlMs, this.#options.clock.now(), false);
@@ -155,7 +157,7 @@ export class LeaseManager {
       }, call);
       return done || !begun ? revision : await this.#endAll(begun);
     } catch (error) {
-      // The caller has given up, but the revocation has begun and must be completed.
+      // The caller gave up, but the revocation already started and has to finish.
       if (begun) this.#endAll(begun).catch(() => {});
       throw error;
     }
@@ -207,12 +209,12 @@ export class LeaseManager {
 
   #ttl(ttlMs: number): number {
     if (!Number.isFinite(ttlMs)) {
-      throw invalidArgument(`a lease cannot live ${ttlMs} ms`);
+      throw invalidArgument(`${ttlMs} ms is not a valid lease TTL.`);
     }
     if (ttlMs > LEASE_TTL_MS_MAX) {
       throw new HoldfastError(
         'lease-ttl-too-large',
-        `a lease cannot live longer than ${LEASE_TTL_MS_MAX} ms`,
+        `A lease TTL can't be longer than ${LEASE_TTL_MS_MAX} ms.`,
       );
     }
     return Math.max(Math.ceil(ttlMs), this.#options.ttlMsMin);
@@ -300,7 +302,7 @@ export class LeaseManager {
   }
 }
 
-/** A lease can be renewed after its deadline, as long as its end has not begun. */
+/** A lease can still be renewed after its deadline, as long as its revocation hasn't started. */
 function lives({ durable, ending }: Lease): boolean {
   return durable && !ending;
 }
@@ -328,6 +330,8 @@ function needsNewCountdown(since: ClockReading, now: ClockReading): boolean {
 function checkId(id: LeaseId): void {
   checkLease(id);
   if (id < 0n || id > LEASE_ID_MAX) {
-    throw invalidArgument(`${id} is not a lease id: 1 to 2^63-1, or 0 for any`);
+    throw invalidArgument(
+      `${id} is not a valid lease ID. Use a value from 1 to 2^63-1, or 0 to have one assigned.`,
+    );
   }
 }

@@ -1,9 +1,11 @@
 /**
- * The leases in memory, with a timer queue for their deadlines. The caller passes the current time.
+ * The in-memory lease table, with a timer queue for deadlines. The caller passes in the current
+ * time.
  *
- * A renewal normally changes only memory, so after a restart a lease has its full TTL again. If the store has a
- * countdown for the lease (`mustStoreRenewal`), the renewal must first replace it there. Countdowns are stored at a
- * restart, and when half of the stored time has passed without a renewal.
+ * A renewal normally only updates memory, so a lease gets its full TTL back after a restart. The
+ * exception is a lease with a stored countdown (`mustStoreRenewal`), which a renewal has to replace
+ * in the store first. We store a countdown on restart, and whenever half of the stored time passes
+ * without a renewal.
  */
 import { IdMap } from '../../base/id-map.ts';
 import type { LeaseId } from '../model/transaction.ts';
@@ -20,9 +22,12 @@ export interface Lease {
   mustStoreRenewal: boolean;
   /** The grant is durable. Before that, no answer shows the lease. */
   durable: boolean;
-  /** The revocation has begun. All renewals fail. */
+  /** Whether revocation has started. From then on, all renewals fail. */
   ending: boolean;
-  /** Renewals that are being stored. No remaining time is stored meanwhile, because it would undo them. */
+  /**
+   * The number of renewals being stored. We don't store the remaining time while any are pending,
+   * because that would undo them.
+   */
   renewing: number;
 }
 

@@ -1,9 +1,10 @@
 /**
- * Implements the kv contract on a `Store`. All embedded stores use this.
+ * Implements the kv contract on top of a `Store`. All embedded stores share this code.
  *
- * Writes go through the group commit in `write/committer.ts`. Most renewals change only memory. Reads take data and
- * revision from the same view of the committed table, so they are consistent and see durable data only.
- * After a failed commit only ranges, read-only transactions, checksums and backups work.
+ * Writes go through the group commit in `write/committer.ts`, while most renewals only update
+ * memory. A read takes its data and its revision from the same view of the committed table, so it's
+ * consistent and only sees durable data. After a failed commit, only range reads, read-only
+ * transactions, checksums, and backups keep working.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -69,7 +70,7 @@ export interface LocalKvOptions extends Retention {
   readonly leaseTtlMsMin: number;
   /** Resolves after the event loop has run. Long reads wait for it between two slices. */
   readonly yieldToEventLoop: () => Promise<void>;
-  /** Bytes of data above which puts and lease grants are refused. */
+  /** Puts and lease grants are rejected once the data exceeds this many bytes. */
   readonly quotaBytes: number;
   /** How often a quiet watch that asked for progress gets a notification. */
   readonly progressIntervalMs: number;

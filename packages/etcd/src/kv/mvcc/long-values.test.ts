@@ -1,4 +1,7 @@
-/** A request can name a long value thousands of times, so values are copied only if they are returned. */
+/**
+ * Tests that values are only copied when they're returned, because one request can refer to a large
+ * value thousands of times.
+ */
 import { expect, test, vi } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { RecordHeap } from '../../../../holdfast/src/storage/table/record-heap.ts';

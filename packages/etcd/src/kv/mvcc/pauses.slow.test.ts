@@ -1,4 +1,4 @@
-/** No read blocks the event loop, however much data there is. */
+/** Tests that reads don't block the event loop, no matter how much data there is. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -1,4 +1,4 @@
-/** No single request can block the others for long. */
+/** Tests that no single request can block other requests for long. */
 
 import { describe, expect, it, vi } from 'vitest';
 import { measureCpuMs } from '../../../../../test/support/collisions.ts';
@@ -35,7 +35,7 @@ describe('a transaction', () => {
     const tree = (leaf: () => Operation): TxnRequest => ({
       success: times(42, () => nested(42, () => nested(42, leaf))),
     });
-    expect(check(tree(put))).toThrow('comparisons and operations in all its lists');
+    expect(check(tree(put))).toThrow('comparisons and operations in total');
     expect(check({ success: times(60, () => nested(60, put)) })).not.toThrow();
   });
 
@@ -45,17 +45,20 @@ describe('a transaction', () => {
       expect(check({ success: [put(), range] })).toThrow('must be a');
     }
     const compare: unknown = { key, end: 'l', target: 'version', result: '=', value: 0 };
-    expect(check({ compare: [compare as Compare] })).toThrow('the end of a range must be a');
+    expect(check({ compare: [compare as Compare] })).toThrow('The end of a range must be a');
   });
 
   const version = { key, target: 'version', result: '=', value: 0 };
 
   it.each<[string, object]>([
-    ['"size" is not a sort target', { success: [{ type: 'range', key, sortTarget: 'size' }] }],
-    ['"up" is not a sort order', { failure: [{ type: 'range', key, sortOrder: 'up' }] }],
+    [
+      '"size" is not a valid sort target',
+      { success: [{ type: 'range', key, sortTarget: 'size' }] },
+    ],
+    ['"up" is not a valid sort order', { failure: [{ type: 'range', key, sortOrder: 'up' }] }],
     ['an unknown operation', { success: [{ type: 'txn', failure: [{ type: 'get', key }] }] }],
-    ['">=" is not a comparison', { compare: [{ ...version, result: '>=' }] }],
-    ['"ttl" cannot be compared', { compare: [{ ...version, target: 'ttl' }] }],
+    ['">=" is not a valid comparison operator', { compare: [{ ...version, result: '>=' }] }],
+    ['"ttl" is not a valid comparison target', { compare: [{ ...version, target: 'ttl' }] }],
     ['must be a bigint', { compare: [{ ...version, target: 'lease' }] }],
     ['must be a Uint8Array', { compare: [{ ...version, target: 'value' }] }],
     ['must be a whole number', { compare: [{ ...version, value: Number.NaN }] }],
@@ -70,7 +73,7 @@ describe('a transaction', () => {
       success: [...times(width, () => nested(60, range)), ...times(width, () => nested(60, put))],
     });
     expect(check(beside(10))).not.toThrow();
-    expect(check(beside(30))).toThrow('too many keys beside ranges');
+    expect(check(beside(30))).toThrow('too many puts with range deletes');
   });
 
   it('writes no key twice, in whatever order and depth', () => {
@@ -133,7 +136,7 @@ describe('a transaction', () => {
     expect(writer.txn({ compare: [all, all] }).succeeded).toBe(true);
     const { revision } = writer.state;
     const refuse = (compare: Compare[]): void =>
-      expect(() => writer.txn({ compare, success: [put()] })).toThrow('compare smaller ranges');
+      expect(() => writer.txn({ compare, success: [put()] })).toThrow('Compare smaller ranges');
     refuse([all, all, all]);
     expect(writer.state.revision).toBe(revision);
     fill();
@@ -152,11 +155,11 @@ it('a transaction that writes compares long values in ranges only until many byt
   const long: Compare = { ...range, result: '=', value };
   const short: Compare = { ...range, result: '>', value: value.subarray(0, 10) };
   expect(writer.txn({ compare: [long, long, long] }).succeeded).toBe(true);
-  expect(() => writer.txn({ compare: times(4, () => long) })).toThrow('bytes of their values');
+  expect(() => writer.txn({ compare: times(4, () => long) })).toThrow('bytes of values. Compare');
   expect(writer.txn({ compare: times(100, () => short) }).succeeded).toBe(true);
 });
 
-it('one request deletes only so many keys that others wait half a second, also in several ranges', () => {
+it("limits a request's deletes so that others wait only half a second, even across several ranges", () => {
   const writer = new Writer(new OrderedTable(), FRESH_STATE, { has: () => false });
   // Creates one key more than a request may change.
   for (let i = 0; i < 100; i++) {
@@ -166,7 +169,7 @@ it('one request deletes only so many keys that others wait half a second, also i
   const ranges = [remove('a/', 'a0'), remove('b/', 'b0')];
   const { revision } = writer.state;
   for (const success of [[remove('a/', 'b0')], ranges]) {
-    expect(() => writer.txn({ success })).toThrow('change them in parts');
+    expect(() => writer.txn({ success })).toThrow('Split it into several requests');
   }
   expect(writer.state.revision).toBe(revision);
   writer.txn({ success: [remove('b/last')] });
@@ -189,7 +192,7 @@ it.each([
     const removals = vi.spyOn(table, 'remove');
 
     const request = { success: [remove('k/', 'k0'), ...times(72, read)] };
-    expect(() => writer.txn(request)).toThrow('may read only one range');
+    expect(() => writer.txn(request)).toThrow('can read only one range');
 
     expect(removals.mock.calls.length).toBe(0);
     const { results } = writer.txn({ success: [remove('k/', 'k0'), read()] });
@@ -224,7 +227,7 @@ it('values that puts keep count toward the size of their request', async () => {
   const puts = times(2, put);
   for (const one of puts) await kv.txn({ success: [{ ...one, value: new Uint8Array(9_000) }] });
   const keep = puts.map((one) => ({ ...one, ignoreValue: true }));
-  await expect(kv.txn({ success: keep })).rejects.toThrow('in several requests');
+  await expect(kv.txn({ success: keep })).rejects.toThrow('Split the puts');
   for (const one of keep) await kv.txn({ success: [one] });
   await kv.close();
 });

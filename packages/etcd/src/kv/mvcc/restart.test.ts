@@ -1,4 +1,7 @@
-/** After a restart, revisions continue from the clock. Their numbers have a gap, but no change is missing. */
+/**
+ * Tests that revisions jump ahead to the clock after a restart. That leaves a gap in the numbering,
+ * but no changes are lost.
+ */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { inBackground, ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -35,7 +38,7 @@ beforeEach(async () => {
 
 afterEach(() => kv.close());
 
-test('the first write goes on from the clock, and a read alone changes nothing', async () => {
+test('the first write takes its revision from the clock, and a read alone changes nothing', async () => {
   expect(last).toBe(5);
   expect((await kv.range({ key: utf8('k') })).header.revision).toBe(last);
   const next = await put('5');
@@ -100,7 +103,7 @@ test('the quota holds although the revisions have many gaps', async () => {
 
 const HOUR_MS = 3_600_000;
 
-test('a lease outlasts a restart with any wall clock', async () => {
+test('a lease survives a restart regardless of the wall clock', async () => {
   const store = new MemoryStore();
   const openAt = (wallMs: number, uptimeMs: number, bootId: string): Promise<LocalKv> => {
     const readings = { wall: () => wallMs, uptime: () => uptimeMs, bootId: () => bootId };
@@ -116,7 +119,7 @@ test('a lease outlasts a restart with any wall clock', async () => {
   expect(exists).toBe(true);
 });
 
-test('on other machines a lease outlasts a clock that is a little ahead, and ends after short runs', async () => {
+test('on other machines, a lease survives a clock that is slightly ahead and still expires across short runs', async () => {
   const store = new MemoryStore();
   const startMs = clock.wall();
   const openAfter = (ms: number, machine: number): Promise<LocalKv> => {

@@ -1,4 +1,4 @@
-/** Behaviour when memory or disk are full, and after a disk failure. */
+/** Tests what happens when memory or the disk fills up, and after a disk failure. */
 import { afterEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -156,7 +156,7 @@ describe('on a full disk', () => {
     expect((await kv.status()).header).toEqual(header);
   });
 
-  test('puts and grants are refused, and everything that makes room goes on', async () => {
+  test('rejects puts and grants, but still allows everything that frees space', async () => {
     await open();
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     await put('l', 10_000, id);

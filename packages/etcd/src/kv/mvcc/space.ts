@@ -1,4 +1,6 @@
-/** Decides whether a store has space for more data. Past revisions are removed first to make space. */
+/**
+ * Decides whether a store has room for more data, compacting past revisions first to free up space.
+ */
 import { HoldfastError } from 'holdfast';
 import type { Store } from 'holdfast/internal';
 import { isServerKey } from '../model/own-keys.ts';
@@ -45,8 +47,8 @@ export class Space {
     throw new HoldfastError(
       'no-space',
       isNoSpaceForced
-        ? 'an operator has set the alarm "no-space", which stops all puts: disarm it to continue'
-        : 'the store has no space for more data: delete keys, raise its quota, or free space on its disk',
+        ? 'An operator set the "no-space" alarm, which blocks all puts. Disarm the alarm to continue.'
+        : 'The store is out of space. Delete keys, raise its quota, or free up disk space.',
     );
   }
 

@@ -123,7 +123,7 @@ test('short reads that wait are dropped when they lose their permission', async 
   expect(answered).toBeLessThan(READS / 4);
 });
 
-test('short reads fill their slices beside a long computation, which goes on, too', async () => {
+test('short reads fill their slices while a long computation keeps making progress', async () => {
   let [nowMs, turns, longSteps] = [0, 0, 0];
   const yieldToEventLoop = async (): Promise<void> => void turns++;
   const runner = new StepRunner({ now: () => nowMs, yieldToEventLoop });

@@ -1,7 +1,9 @@
 /**
- * Runs several long computations concurrently in slices of half a millisecond. The event loop runs between two slices,
- * however many computations are waiting. Short computations run immediately, with a total budget of one slice per turn
- * of the event loop. Short computations beyond that budget are queued. The queue has priority in every second slice.
+ * Runs long computations concurrently in half-millisecond time slices. The event loop gets a turn
+ * between slices, no matter how many computations are waiting.
+ *
+ * Short computations run immediately and share a budget of one slice per event loop turn. Once
+ * that's used up, they go into a queue that gets priority in every other slice.
  */
 
 import { HoldfastError } from 'holdfast';

@@ -1,6 +1,7 @@
 /**
- * Long computations as generators. At each `yield` other work may run. A short computation ends before its
- * first `yield`, so the same code can answer small requests at once.
+ * Expresses long computations as generators, where each `yield` lets other work run. A short
+ * computation finishes before its first `yield`, so the same code can serve small requests
+ * immediately.
  */
 import { type Bytes, copyBytes, type TableReader } from 'holdfast/internal';
 import { keyAfter } from '../model/range.ts';

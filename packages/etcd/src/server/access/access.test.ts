@@ -343,7 +343,7 @@ describe('the access store', () => {
     await small.close();
   });
 
-  test('a late answer to a read does not undo a change', async () => {
+  test("a delayed read response doesn't undo a change", async () => {
     const late = deferred<void>();
     let isLate = false;
     const range: EmbeddedKv['range'] = async (request) => {

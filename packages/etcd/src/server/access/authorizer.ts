@@ -1,7 +1,7 @@
 /**
- * Decides what a caller may do. Each request is authorized with its original arguments before any
- * of it runs. That includes both branches of nested transactions, previous values and attached
- * leases.
+ * Decides what a caller is allowed to do. Every request is authorized with its original arguments
+ * before any part of it runs. The check covers previous values, attached leases, and both branches
+ * of nested transactions.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -148,8 +148,8 @@ export class Authorizer {
   }
 
   /**
-   * Refuses users that may write no key. They need no lease, and the records of their leases could fill the store
-   * and its past revisions.
+   * Rejects users who can't write any key. They have no use for a lease, and their lease records
+   * could fill up the store and its revision history.
    */
   authorizeGrant(identity: Identity): void {
     const user = this.requireUser(identity);
@@ -184,8 +184,9 @@ export class Authorizer {
   }
 
   /**
-   * If the range contains only session keys of one lease, returns that lease: its owner needs no permission for them.
-   * This requires some write permission in the namespace. Users without it need no session, and could fill the store.
+   * If the range only contains one lease's session keys, returns that lease, because its owner can
+   * access those keys without explicit permission. The user must still have some write permission
+   * in the namespace. Other users have no use for a session and could fill up the store.
    */
   #leaseOfSessionKeys(user: User, { range }: Requirement): LeaseId | undefined {
     const keys = parseSessionKey(range.key);
@@ -290,7 +291,7 @@ export function rangesAfterSessionKeys(
   round: number,
 ): readonly KeyRange[] {
   if (round > SESSION_NAMESPACES_MAX) {
-    const text = `the lease has session keys of more than ${SESSION_NAMESPACES_MAX} namespaces`;
+    const text = `A lease can't have session keys in more than ${SESSION_NAMESPACES_MAX} namespaces.`;
     throw new HoldfastError('permission-denied', text);
   }
   let at = 0;

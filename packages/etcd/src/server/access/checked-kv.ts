@@ -1,7 +1,8 @@
 /**
- * Keeps a server from using a remote store with outdated permissions, even if it has not noticed an outage. A write
- * compares the revision of the permissions that authorized it. Data is held back until the permissions are confirmed up
- * to its revision.
+ * Prevents a server from acting on outdated permissions when its store is remote, even during an
+ * outage that it hasn't noticed yet. Each write checks the revision of the permissions that
+ * authorized it. Data is only returned once the permissions are confirmed up to that data's
+ * revision.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { abortError } from 'holdfast/backend';

@@ -8,7 +8,7 @@ test('a login that is cancelled while it waits does not stay in memory', async (
     queue
       .run({ name: 'ann', address: '192.0.2.1', connection, signal }, () => new Promise(() => {}))
       .catch(() => {});
-  // None of them leaves, so all others wait for ever.
+  // None of these callers ever leaves, so everyone else waits forever.
   for (let i = 0; i < 10; i++) void enter({}, new AbortController());
   const cancelled = Array.from({ length: 10 }, () => {
     const [connection, caller] = [{}, new AbortController()];

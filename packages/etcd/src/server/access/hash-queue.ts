@@ -1,9 +1,13 @@
 /**
- * Decides whose password is hashed next. One thread computes all hashes and needs about 50 ms for
- * each, so logins from many networks could delay all others for minutes. Therefore three queues take
- * turns: users who show an earlier token or have logged in from their network before, other logins from
- * such networks, and logins from other networks. In each queue, sites take turns, and so do the
- * connections of a site.
+ * Decides whose password to hash next. A single thread computes all hashes at about 50 ms each, so
+ * a flood of logins from many networks could delay everyone else for minutes. To prevent that, we
+ * rotate between three queues:
+ *
+ * - Users who present a previous login token, or have logged in from their network before.
+ * - Other logins from networks that have had a successful login.
+ * - Logins from all other networks.
+ *
+ * Within a queue, we rotate between sites, and then between each site's connections.
  */
 import { ConcurrencyLimit } from 'holdfast/internal';
 import { networkOf, siteOf } from '../../wire/net/limits/network.ts';

@@ -1,6 +1,6 @@
 /**
- * Authorizes requests that name a lease. The answer depends on the owner of the lease and on its keys, so unlike
- * `Authorizer` this reads from the store.
+ * Authorizes requests that refer to a lease. The decision depends on the lease's owner and keys, so
+ * unlike `Authorizer`, this code reads from the store.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { HoldfastError } from 'holdfast';

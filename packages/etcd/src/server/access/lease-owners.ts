@@ -1,12 +1,14 @@
 /**
- * The users to whom leases were granted. The owner of a lease is recorded in a key of the server that is
- * attached to the lease. So the record ends with the lease, and all servers of the store can read it.
+ * Tracks which user owns each lease. The owner is recorded in an internal key attached to the
+ * lease, so the record is deleted with the lease and every server that shares the store can read
+ * it.
  *
- * Leases whose id was chosen by a client have no owner, because clients may choose an id twice. Leases from before
- * access control was turned on have none, either.
+ * A lease with a client-chosen ID doesn't have an owner, because clients can pick the same ID
+ * twice. Neither does a lease that was granted before access control was turned on.
  *
- * Servers cache owners. A client may reuse the id of a lease that has ended, perhaps at another server. So the cache is
- * trusted only if it names the caller as the owner. For any other caller, the record is read again.
+ * Servers cache owners, but once a lease is gone, a client can reuse its ID, possibly on another
+ * server. We therefore only trust the cache when it says that the caller is the owner. For any
+ * other caller, we reread the record.
  */
 
 import { HoldfastError } from 'holdfast';

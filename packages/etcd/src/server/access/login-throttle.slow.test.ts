@@ -174,7 +174,7 @@ describe('guessing a password', () => {
     expect(await guessing.isDelayed()).toBe(true);
   });
 
-  test('in a burst gets no more than the free attempts', async () => {
+  test('in a burst is limited to the free attempts', async () => {
     const guessing = new Guessing();
     for (let i = 0; i < 1_000; i++) void guessing.try(false);
     await turns(1_100);
@@ -362,7 +362,7 @@ describe('a server', () => {
       for (let i = 0; i < FREE_FAILURES; i++) {
         await refusedCall(fixture.client(), AuthService.Authenticate, guess);
       }
-      // The pause after the last guess does not end, because the clock stands still.
+      // The delay after the last guess never elapses, because the clock is frozen.
       await kv.range({ key: utf8('a') });
 
       const root = await fixture.as('root');

@@ -1,19 +1,21 @@
 /**
  * Slows down password guessing without locking users out.
  *
- * Wrong passwords are counted for each user and network. The first ones are free. After them, one password
- * is checked at a time, and each wrong one is followed by a pause. Other logins of the user from this
- * network wait meanwhile. Logins from other networks do not. A correct password does not reset the count,
- * because a program that logs in often would then give free attempts to others.
+ * We count wrong passwords per user and network. After the first few, passwords are checked one at
+ * a time, with a delay after each wrong one. That user's other logins from the same network have to
+ * wait, but logins from other networks don't. A correct password doesn't reset the count, because a
+ * program that logs in often would keep giving attackers free attempts.
  *
- * A program at the user's own address may guess all the time, such as a local process. So connections that have sent no
- * wrong password go first, newest first. The user then waits for one pause at most, however many connections are
- * guessing.
+ * An attacker may share the user's address (a local process, for example) and guess continuously.
+ * Connections that haven't sent a wrong password therefore go first, starting with the newest. The
+ * real user waits for at most one delay, no matter how many connections are guessing.
  *
- * A program that opens a new connection for each guess always goes first. So logins that present an earlier token of
- * the user have their own counter and queue. An attacker has no such token.
+ * An attacker could still jump the queue by opening a new connection for every guess. To counter
+ * that, logins that present one of the user's previous tokens, which an attacker doesn't have, get
+ * a separate counter and queue.
  *
- * Networks take turns, and so do the connections of a network, so that none delays the others.
+ * We rotate between networks, and between each network's connections, so that none of them can hold
+ * up the others.
  */
 import { createHash } from 'node:crypto';
 import type { Clock } from 'holdfast';
@@ -36,7 +38,7 @@ interface Entry {
   failures: number;
   /** The number of logins that are being checked, or that are in the pause after a wrong password. */
   running: number;
-  /** In order of arrival. */
+  /** In FIFO order. */
   readonly waiting: Waiting[];
   /** Connections that have sent a wrong password. */
   readonly guessing: WeakSet<object>;
@@ -51,8 +53,8 @@ export class LoginThrottle {
   readonly #hashes = new HashQueue();
   readonly #entriesMax: number;
   /**
-   * Oldest first. Unknown user names have a map of their own. Otherwise an attacker could try thousands of them to
-   * evict the entry of a user.
+   * Ordered oldest first. Unknown user names go in a separate map, so that an attacker can't evict
+   * a real user's entry by trying thousands of names.
    */
   readonly #users = new Map<string, Entry>();
   readonly #unknownNames = new Map<string, Entry>();

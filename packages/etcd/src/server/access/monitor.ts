@@ -1,6 +1,6 @@
 /**
- * Confirms that the server's copy of the users and roles is current. If that fails, the server cannot know what a caller
- * may do, and is unavailable until a confirmation succeeds.
+ * Checks that the server's copy of the users and roles is up to date. If a check fails, the server
+ * can't know what callers are allowed to do, so it's unavailable until a later check succeeds.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -13,7 +13,10 @@ import type { AccessStore } from './store.ts';
 const POLL_MS = 1_000;
 /** Long enough for etcd to elect a leader, or for the store to move on from a silent member. */
 const CONFIRM_MS = 4_000;
-const NO_ANSWER = new HoldfastError('unavailable', `no answer within ${CONFIRM_MS} ms`);
+const NO_ANSWER = new HoldfastError(
+  'unavailable',
+  `The store didn't respond within ${CONFIRM_MS} ms.`,
+);
 
 export interface AccessMonitorOptions {
   readonly access: AccessStore;
@@ -61,11 +64,14 @@ export class AccessMonitor {
     const { signal, unlink } = abortAfter(this.#clock, CONFIRM_MS, NO_ANSWER, this.#stop.signal);
     try {
       this.#confirmed = await abortable(access.refresh(signal), signal);
-      if (availability.setHasStore(true)) log('info', 'the store is back; serving again');
+      if (availability.setHasStore(true))
+        log('info', 'The store is available again, so the server is accepting calls.');
     } catch (error) {
       const reason = HoldfastError.from(error).message;
       if (availability.setHasStore(false))
-        log('error', 'the store is lost; refusing calls', { reason });
+        log('error', 'The store is unavailable. The server will reject calls until it recovers.', {
+          reason,
+        });
       throw STORE_LOST;
     } finally {
       unlink();

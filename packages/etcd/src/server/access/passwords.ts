@@ -1,9 +1,9 @@
 /**
- * Hashes passwords with scrypt and a salt.
+ * Hashes passwords with salted scrypt.
  *
- * A separate thread computes the hashes. libuv's thread pool also syncs the
- * store's files, so many logins there would delay every durable write. If the user does not exist, the
- * thread only sleeps, for as long as a hash usually takes. So timing does not reveal which users exist.
+ * Hashing runs on a dedicated thread. libuv's thread pool also syncs the store's files, so a burst
+ * of logins there would delay every durable write. For an unknown user, the thread sleeps for as
+ * long as a hash usually takes, so that timing doesn't reveal which users exist.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { Worker } from 'node:worker_threads';
@@ -98,13 +98,16 @@ export class PasswordHasher {
 
   async close(): Promise<void> {
     const worker = this.#worker;
-    this.#rejectAll(new HoldfastError('closed', 'the server is shutting down'));
+    this.#rejectAll(new HoldfastError('closed', 'The server is shutting down.'));
     await worker?.terminate();
   }
 
   #derive(request: HashRequest): Promise<Uint8Array> {
     if (this.#waiting.length >= WAITING_MAX) {
-      throw new HoldfastError('resource-exhausted', 'too many logins at once; try again later');
+      throw new HoldfastError(
+        'resource-exhausted',
+        'Too many logins are in progress. Try again later.',
+      );
     }
     const waiting = deferred<Uint8Array>();
     this.#waiting.push(waiting);
@@ -120,7 +123,9 @@ export class PasswordHasher {
     worker.on('message', (key: Uint8Array) => this.#waiting.shift()?.resolve(key));
     worker.on('error', (cause) => {
       if (worker !== this.#worker) return;
-      this.#rejectAll(new HoldfastError('internal', 'the password thread failed', { cause }));
+      this.#rejectAll(
+        new HoldfastError('internal', 'The password hashing thread failed.', { cause }),
+      );
     });
     return worker;
   }

@@ -1,4 +1,4 @@
-/** Permissions: the key ranges that a role may read or write. Pure functions. */
+/** Pure functions for permissions, which are the key ranges that a role can read or write. */
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { type Interval, interval, isEmptyInterval, type KeyRange } from '../../kv/model/range.ts';
 

@@ -1,9 +1,11 @@
 /**
- * Stores users and roles in one record of the store, under a key that no client can access.
- * Changes use compare-and-set, and a watch follows them, so that all servers of a store agree.
+ * Stores all users and roles in a single record, under a key that clients can't access. Servers
+ * that share a store stay in sync by updating the record with compare-and-set and watching it for
+ * changes.
  *
- * A full etcd accepts only deletes. So each user also has a marker, an empty key after the record, and a user whose marker
- * is gone counts as deleted.
+ * When etcd is full, it only accepts deletes. To make it possible to remove a user even then, each
+ * user also has an empty marker key after the record, and a user without a marker counts as
+ * deleted.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -114,7 +116,10 @@ export class AccessStore {
       }
       await this.reload();
     }
-    throw new HoldfastError('conflict', 'other servers keep changing users and roles; try again');
+    throw new HoldfastError(
+      'conflict',
+      'The update failed because other servers keep changing users and roles. Try again.',
+    );
   }
 
   /** Deletes a user without a put, for a store that is full. Returns false if the user has no marker. */
@@ -148,8 +153,9 @@ export class AccessStore {
   }
 
   /**
-   * Reads the record. Its revision does not show whether it is newer, because revisions go back when
-   * the store is restored from a backup. So a read counts only if nothing was adopted meanwhile.
+   * Rereads the record. We can't use its revision to tell whether it's newer, because revisions go
+   * backward when the store is restored from a backup. Instead, we only use the result if no other
+   * version was adopted during the read.
    */
   async reload(): Promise<void> {
     for (;;) {
@@ -201,7 +207,7 @@ function explainSize(error: unknown): never {
   if (!HoldfastError.is(error, 'request-too-large')) throw error;
   throw new HoldfastError(
     'resource-exhausted',
-    'all users and roles together must fit into one request to the store: delete some, or start the server with a higher --request-bytes',
+    'The users and roles no longer fit into one request to the store. Delete some, or start the server with a higher --request-bytes.',
     { cause: error },
   );
 }
@@ -265,7 +271,9 @@ function decode(bytes: Bytes, marked: ReadonlySet<string>): AccessState {
       roles: new Map(roles.map((role) => [role.name, decodeRole(role)])),
     };
   } catch (cause) {
-    throw new HoldfastError('corrupt', 'the record of users and roles is damaged', { cause });
+    throw new HoldfastError('corrupt', 'The stored record of users and roles is corrupt.', {
+      cause,
+    });
   }
 }
 

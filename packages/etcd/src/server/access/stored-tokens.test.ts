@@ -35,7 +35,7 @@ async function storedKeys(): Promise<Uint8Array | undefined> {
   return (await kv.range({ key: TOKEN_KEYS_KEY })).kvs[0]?.value;
 }
 
-test('a token is valid on all servers of a store, also on those that start later', async () => {
+test('a token is valid on all servers that share a store, including ones that start later', async () => {
   const [one, other] = await Promise.all([opened(), opened()]);
   const token = await one.issue(ANN);
   expect(await other.check(token)).toEqual(ANN);
@@ -184,7 +184,7 @@ test.each([
   expect((await refusedCall(forger, method, request))?.message).toContain('invalid auth token');
 });
 
-test('a call goes on after its token is verified, although its connection is silent', async () => {
+test('a call continues after its token is verified, even though its connection is idle', async () => {
   await using first = await ServerFixture.openWithAccessControl();
   await using second = await ServerFixture.open({ kv: first.kv });
   const client = second.client();

@@ -1,12 +1,12 @@
 /**
- * Signed tokens whose keys are in the store, so that logins survive a restart and are valid on
- * every server of the store. Otherwise all clients would have to log in again after a restart, and
- * hashing their passwords takes longer than short leases last.
+ * Keeps the signing keys for login tokens in the store, so that logins survive a restart and work
+ * on every server that shares the store. Otherwise, all clients would have to log in again after a
+ * restart, and short leases would expire while their passwords were being hashed.
  *
- * Anyone with a copy of the store's files can sign tokens, so the keys rotate daily. Servers accept
- * the next key before it signs, and the previous key afterwards. So they need not read the keys at
- * the same time. When access control is turned on, all keys are replaced: before that, every client
- * could do everything.
+ * Anyone with a copy of the store's files can sign tokens, so the keys rotate daily. Servers also
+ * accept the next key and the previous key, which means that they don't all have to reload at the
+ * same moment. Turning on access control replaces all keys, because every client had full access
+ * until then.
  */
 import { createSecretKey, randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';

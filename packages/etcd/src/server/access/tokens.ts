@@ -1,4 +1,4 @@
-/** Signed tokens (JWT), which clients get at login and send with each call. */
+/** Signed login tokens (JWTs), which clients receive when they log in and send with every call. */
 import { createHmac, type KeyObject } from 'node:crypto';
 import type { Clock } from 'holdfast';
 

@@ -1,6 +1,6 @@
 /**
- * Users and roles as an immutable value, and a pure function for each change. The rules and the
- * error messages are etcd's.
+ * Models users and roles as an immutable value, with a pure function for each change. The rules and
+ * error messages match etcd's.
  */
 import { interval, isEmptyInterval, type KeyRange } from '../../kv/model/range.ts';
 import { rpcError } from '../../wire/messages/status.ts';

@@ -1,6 +1,7 @@
 /**
- * The store as the sender of one HTTP request may use it. Each call goes through the handler of its etcd method, so users,
- * tenants and limits apply as they do for any client.
+ * A view of the store for the user who sent an HTTP request. Each call goes through the matching
+ * etcd method's handler, so the same permissions, tenant isolation, and limits apply as for any
+ * other client.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -49,7 +50,7 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
     revokeLease: async (ID) => headerToModel((await call(LeaseService.LeaseRevoke, { ID })).header),
     async leaseInfo(id) {
       const { header, TTL, grantedTTL } = await call(LeaseService.LeaseTimeToLive, { ID: id });
-      if (TTL < 0) throw new HoldfastError('lease-not-found', 'the lease has ended');
+      if (TTL < 0) throw new HoldfastError('lease-not-found', 'The lease expired or was revoked.');
       return {
         header: headerToModel(header),
         id,
@@ -63,7 +64,7 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
       })) {
         if (TTL > 0) return { header: headerToModel(header), id, ttlMs: ttlToModel(TTL) };
       }
-      throw new HoldfastError('lease-not-found', 'the lease has ended');
+      throw new HoldfastError('lease-not-found', 'The lease expired or was revoked.');
     },
     watch: (request) => watch(caller, request),
     backendId: async () => (await call(ExtensionsService.Identify, {})).name,
@@ -100,7 +101,7 @@ function unaryCalls(caller: Caller) {
       if (readBytes > READ_BYTES_MAX || !caller.countBytes(addedBytes)) {
         throw new HoldfastError(
           'request-too-large',
-          'there are too many keys to search: enter a longer prefix',
+          'There are too many keys to search. Enter a longer prefix.',
         );
       }
       return decode(method.response, answer) as ResponseOf<M>;
@@ -150,6 +151,6 @@ function withDefaults(type: Method['request'], message: unknown): unknown {
 function unsupported(): never {
   throw new HoldfastError(
     'unsupported',
-    'a plain HTTP request cannot use this method of the store',
+    "This store method isn't available to plain HTTP requests.",
   );
 }

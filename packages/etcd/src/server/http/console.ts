@@ -1,4 +1,4 @@
-/** Serves the console with the permissions of the user who sends the request. */
+/** Serves the web console with the requesting user's permissions. */
 
 import { type Clock, HoldfastError, LockClient } from 'holdfast';
 import { CONSOLE_HEADER, consoleSite, EMPTY, findStores, utf8 } from 'holdfast/internal';
@@ -17,7 +17,7 @@ export function redirectToConsole(): Page {
   return {
     status: 302,
     fields: { location: PATH, 'content-type': 'text/plain' },
-    body: `this page is at ${PATH}\n`,
+    body: `The console is at ${PATH}\n`,
   };
 }
 

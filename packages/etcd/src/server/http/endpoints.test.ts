@@ -1,4 +1,4 @@
-/** Tests the pages that report the health of the server, and the paths that lead to other pages. */
+/** Tests the server's health endpoints and the routes to its other pages. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';

@@ -140,8 +140,9 @@ export class Endpoints {
   }
 
   /**
-   * Starts one page request per turn of the event loop, because clients can send thousands at once. Returns its sequence
-   * number. Check `exchange.isOver` afterwards: the client may have disconnected.
+   * Starts one page request per event loop turn, because clients can send thousands at once.
+   * Returns the request's sequence number. Check `exchange.isOver` afterward in case the client
+   * disconnected.
    */
   async #waitForTurn(exchange: Exchange): Promise<number> {
     const number = ++this.#requests;
@@ -207,7 +208,11 @@ export class Endpoints {
     const { backend, clock } = this.#options;
     const { unreadyReason } = backend.availability;
     if (unreadyReason !== undefined) return unreadyReason;
-    const { signal, unlink } = abortAfter(clock, HEALTH_MS, new Error('the store does not answer'));
+    const { signal, unlink } = abortAfter(
+      clock,
+      HEALTH_MS,
+      new Error("The store didn't respond in time."),
+    );
     try {
       const { alarms } = await abortable(backend.kvCalls.status(), signal);
       if (alarms.includes('no-space') && !excluded.includes('NOSPACE')) return 'ALARM NOSPACE';
@@ -246,12 +251,13 @@ export class Endpoints {
 }
 
 function refuseHost(exchange: Exchange): void {
-  const message = 'this host name is not allowed; add it with --advertise\n';
+  const message = 'This host name is not allowed. Add it with --advertise.\n';
   respond(exchange, page(403, 'text/plain', message));
 }
 
 function refuseOrigin(exchange: Exchange): void {
-  const message = 'cross-origin requests are not allowed; a proxy must keep the Host header\n';
+  const message =
+    'Cross-origin requests are not allowed. If you use a proxy, make sure it preserves the Host header.\n';
   respond(exchange, page(403, 'text/plain', message));
 }
 

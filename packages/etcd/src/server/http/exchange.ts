@@ -1,4 +1,4 @@
-/** A plain HTTP request and its response, as the gateway and the pages see them. */
+/** The HTTP request and response interface that the JSON gateway and the other endpoints use. */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Ending } from 'holdfast/internal';
@@ -31,7 +31,7 @@ export interface Exchange extends Ending {
   readonly answerBytes: number;
 
   readonly headSent: boolean;
-  /** Whether nothing can be sent any more. */
+  /** Whether it's too late to send anything. */
   readonly isOver: boolean;
   head(status: number, fields: Fields): void;
   /** After `head`. Resolves when there is room for more. */

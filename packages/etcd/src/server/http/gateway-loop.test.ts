@@ -1,4 +1,4 @@
-/** Tests servers whose store leads back to themselves. */
+/** Tests servers that are misconfigured to use themselves or each other as their store. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../../test/support/servers/etcd.ts';
@@ -97,7 +97,7 @@ describe.skipIf(!installed('etcd'))('two gateways of an etcd that fall back to e
     }
   });
 
-  test('control: if they do not know each other as servers, a request circulates for ever', async () => {
+  test("control: a request loops forever if they don't recognize each other as servers", async () => {
     const those = await ring(false);
     const before = await countReads(those.first);
     cut(those);

@@ -1,4 +1,7 @@
-/** A few bytes can complete many requests to the JSON gateway, and decoding all at once would stop the server. */
+/**
+ * Tests that the JSON gateway spreads out decoding. A few bytes can complete many requests, and
+ * decoding them all at once would stall the server.
+ */
 
 import { once } from 'node:events';
 import { type ClientRequest, request } from 'node:http';

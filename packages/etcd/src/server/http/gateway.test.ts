@@ -1,4 +1,4 @@
-/** Tests the paths of the JSON gateway, and the lines of its streams. */
+/** Tests the JSON gateway's routes and its line-delimited streams. */
 import { expect, test, vi } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ServerFixture } from '../../../test/security/server-fixture.ts';

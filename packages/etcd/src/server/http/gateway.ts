@@ -1,8 +1,8 @@
 /**
- * The JSON gateway: serves every method by POST. A stream has one JSON object per line.
+ * The JSON gateway, which serves every method over HTTP POST. Streams use one JSON object per line.
  *
- * Messages are converted by their descriptors, and the handlers are those of gRPC. So the gateway
- * covers all methods, with the same permissions and limits.
+ * The gateway converts messages using their descriptors and calls the same handlers as gRPC, so it
+ * covers every method with the same permissions and limits.
  */
 
 import { STATUS_CODES } from 'node:http';
@@ -90,7 +90,7 @@ export class Gateway {
 
   constructor(options: GatewayOptions) {
     this.#options = options;
-    // The timer may outlast its calls, and must not keep the process running.
+    // The timer can outlive its calls, so it must not keep the process running.
     this.#deadlines = new DeadlineTimer(inBackground(options.clock), EXPIRED_PER_TURN);
   }
 
@@ -392,7 +392,9 @@ interface Deadline {
   cancel(): void;
 }
 
-/** Applies the header `Grpc-Timeout`, as gRPC does. Returns undefined without it. */
+/**
+ * Applies the `Grpc-Timeout` header the way gRPC does. Returns undefined if the header is missing.
+ */
 function startDeadline(
   exchange: Exchange,
   timer: DeadlineTimer,

@@ -1,4 +1,4 @@
-/** Tests clients of HTTP/1 that close their side of the connection after the request. */
+/** Tests HTTP/1 clients that half-close the connection after sending a request. */
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { expect, test } from 'vitest';

@@ -49,7 +49,7 @@ function pipeline(count: number, header = ''): void {
   socket.write(requests.map((request) => `${request}${header}\r\n`).join(''));
 }
 
-test('a client that has closed its side does not wait for a page for ever', async () => {
+test("a client that half-closed its connection doesn't wait forever for a page", async () => {
   pipeline(1);
   socket.end();
   await eventually(() => open[0]?.socket.readableEnded === true, 'the end of the input');
@@ -91,7 +91,7 @@ test('a pipelined request waits for a limited time, because its client may have 
   expect(begun).toEqual(['/0', '/1']);
 });
 
-test('a pipelined request that has begun has no such limit', async () => {
+test("the limit doesn't apply to a pipelined request that has already started", async () => {
   pipeline(2);
   await eventually(() => budget.heldBytes > 0, 'the waiting request');
   respond(open.pop()!, page(200, 'text/plain', 'first'));
@@ -122,7 +122,7 @@ test('a request without Host is refused, one with an unknown expectation is not'
   await eventually(() => open.length === 1, 'the request');
   respond(open.pop()!, page(200, 'text/plain', 'done'));
   socket.write('GET / HTTP/1.1\r\n\r\n');
-  await eventually(() => answers.includes('the header Host is missing'), 'the refusal');
+  await eventually(() => answers.includes('The Host header is missing'), 'the refusal');
   expect(answers.match(/HTTP\/1.1 \d+/g)).toEqual(['HTTP/1.1 200', 'HTTP/1.1 400']);
 });
 

@@ -138,7 +138,7 @@ export function http1Server(options: Http1Options): Server {
     if (shutdown.aborted) response.setHeader('connection', 'close');
     const exchange = new Http1Exchange(request, response, { budget, connection, clock });
     if (request.httpVersion === '1.1' && exchange.host === undefined) {
-      respond(exchange, page(400, 'text/plain', 'the header Host is missing\n'));
+      respond(exchange, page(400, 'text/plain', 'The Host header is missing.\n'));
       return;
     }
     endpoints.handle(exchange).catch((error: unknown) => {
@@ -204,7 +204,7 @@ class Http1Exchange implements Exchange {
     response.once('close', () => {
       this.countAnswerBytes(0);
       this.countRequestBytes(-this.#heldBytes);
-      this.#controller.abort(new HoldfastError('cancelled', 'the client left'));
+      this.#controller.abort(new HoldfastError('cancelled', 'The client disconnected.'));
     });
   }
 

@@ -1,4 +1,4 @@
-/** Serves locks over plain HTTP, with the permissions and the tenant of the user who sends the request. */
+/** Serves the HTTP lock API with the requesting user's permissions and tenant. */
 import { connect } from 'holdfast';
 import { lockApiHandler } from 'holdfast/http';
 import { toProblem } from 'holdfast/internal';
@@ -31,7 +31,8 @@ export async function serveLocks(
 
 async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): Promise<Response> {
   const { clock, log } = backend.options;
-  // Calls go on after a disconnect, because the lock request of the caller must leave its queue.
+  // Calls continue after a disconnect, because we still have to remove the caller's lock request
+  // from its queue.
   const calls = new AbortController();
   const member = exchange.target.startsWith('/v1/locks/acquire') ? ACQUIRES : undefined;
   const caller = gateway.callerOf(exchange, calls.signal, member);

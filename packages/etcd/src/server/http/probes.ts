@@ -1,6 +1,6 @@
 /**
- * Serves health and metrics on a separate port without TLS, because the probes of Kubernetes and
- * Prometheus have no client certificate.
+ * Serves health checks and metrics on a separate port without TLS, because Kubernetes probes and
+ * Prometheus scrapes don't have a client certificate.
  */
 import { once } from 'node:events';
 import type { Server, ServerResponse } from 'node:http';
@@ -34,7 +34,7 @@ export async function listenForProbes(
     const { message } = cause as Error;
     throw new HoldfastError(
       'unavailable',
-      `cannot listen for probes on ${host}:${port}: ${message}`,
+      `Can't listen for health checks and metrics on ${host}:${port}: ${message}`,
       { cause },
     );
   }

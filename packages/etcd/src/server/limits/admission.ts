@@ -1,9 +1,10 @@
 /**
- * Limits the calls that each client group has in flight to the store. The store serves calls in order, so thousands of
- * calls of one client would delay the renewals of all others until their leases end.
+ * Limits how many store calls each client group can have in flight. The store handles calls in
+ * order, so thousands of calls from one client could delay everyone else's renewals until their
+ * leases expire.
  *
- * A task holds its slot until the store has answered, even if its client leaves. It must not wait for its client, or for
- * another task.
+ * A task keeps its slot until the store responds, even if its client disconnects. A task must never
+ * wait for its client or for another task.
  */
 
 import type { Clock } from 'holdfast';

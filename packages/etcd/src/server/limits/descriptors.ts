@@ -1,4 +1,4 @@
-/** Derives a limit for connections from the file descriptors that this process can open. */
+/** Derives a connection limit from the number of file descriptors that this process can open. */
 import { readFileSync } from 'node:fs';
 
 /** Descriptors that remain for the files of the store and for connections to other servers. */

@@ -1,4 +1,4 @@
-/** Tests that the load of clients does not delay the server's internal work. */
+/** Tests that client load doesn't delay the server's internal work. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -1,4 +1,4 @@
-/** Tests every kind of request that can read much: its turn and its end. */
+/** Tests how each kind of request that can read a lot of data waits for its turn and finishes. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { countingClock, turn } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -1,6 +1,7 @@
 /**
- * The only way for a service to send calls to the store whose cost a client chooses. Each waits for its admission, and is
- * authorized again when it begins. The store that `Backend` shows to services has none of these operations.
+ * The only way for a service to make store calls whose cost the client controls. Each call waits
+ * for admission and is authorized again when it starts. To enforce this, the store that `Backend`
+ * exposes to services omits these operations.
  */
 
 import { SharedReads } from 'holdfast/internal';
@@ -93,7 +94,8 @@ export class KvCalls {
     const readInEpoch = epochNumber === undefined ? undefined : Number(epochNumber);
     const send: Send<TxnResult> = (onlyIfCheap) => {
       authorize?.();
-      // A signal would hide the outcome of a write that has begun. Quotas and clean-up need that outcome.
+      // Passing a signal would hide the outcome of a write that already started, and quotas and
+      // cleanup need that outcome.
       return view.txn(request, { authorize, onlyIfCheap, readInEpoch });
     };
     const bytes = countOperations(request) * OPERATION_BYTES;

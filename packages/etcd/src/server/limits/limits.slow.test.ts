@@ -1,4 +1,4 @@
-/** Tests the limits of a client: just below each limit, at the limit, and just above it. */
+/** Tests each client limit just below, at, and just above its threshold. */
 import { once } from 'node:events';
 import { type IncomingMessage, request } from 'node:http';
 import { type ClientHttp2Stream, connect as connectHttp2 } from 'node:http2';

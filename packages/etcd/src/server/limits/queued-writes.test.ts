@@ -1,4 +1,7 @@
-/** Tests that a write which waits for its commit is refused when its permission is withdrawn, or its call ends. */
+/**
+ * Tests that a write waiting to commit is rejected if its permission is revoked or its call is
+ * aborted.
+ */
 import { expect, test } from 'vitest';
 import { turn } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -20,7 +23,7 @@ function addRoot(state: users.AccessState, name: string): users.AccessState {
 test.each([
   ['the user is deleted', 'ann', (state: users.AccessState) => users.deleteUser(state, 'ann')],
   ['access control is turned on', undefined, users.enable],
-])('a queued write is refused, and the change waits for it, when %s', async (_, user, change) => {
+])('a queued write is rejected, and the change waits for it, when %s', async (_, user, change) => {
   const clock = new ManualClock();
   await using kv = await openMemoryKv({ clock });
   const queue = deferred<void>();

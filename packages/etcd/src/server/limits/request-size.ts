@@ -1,4 +1,4 @@
-/** Judges by the form of a request how much of the store it takes. */
+/** Estimates from a request's shape how much load it will put on the store. */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
@@ -52,11 +52,11 @@ export function checkRemoteWork(request: TxnRequest, listLengthMax: number): voi
   // A transaction without nesting may always fill its three lists.
   const most = Math.max(REMOTE_OPERATIONS_MAX, 3 * listLengthMax);
   if (operations > most) {
-    const text = `a transaction may have ${most} comparisons and operations in all its lists; send it in parts`;
+    const text = `A transaction can have at most ${most} comparisons and operations in total. Split it into smaller transactions.`;
     throw new HoldfastError('too-many-operations', text);
   }
   if (operations > REMOTE_OVERLAPS_MAX && countOverlaps(request) > REMOTE_OVERLAPS_MAX) {
-    const text = `at most ${REMOTE_OVERLAPS_MAX} ranges of a transaction may contain the same key`;
+    const text = `At most ${REMOTE_OVERLAPS_MAX} ranges in a transaction can contain the same key.`;
     throw new HoldfastError('too-many-operations', text);
   }
 }

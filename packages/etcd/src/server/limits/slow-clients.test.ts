@@ -1,4 +1,4 @@
-/** Tests that no client can delay changes of users and roles. */
+/** Tests that a client can't delay changes to users and roles. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { eventually, turn, within } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -20,7 +20,7 @@ function grant(user: string, id = 0n): Promise<LeaseGrant> {
   return leases.add(user, () => kv.grantLease({ id, ttlMs: 60_000 }));
 }
 
-test('a user with too many leases gets no more until some have ended', async () => {
+test("a user with too many leases can't get more until some are gone", async () => {
   const granted: LeaseGrant[] = [];
   const grantAll = async (): Promise<void> => {
     while (granted.length <= 2 * LEASES_MAX) granted.push(await grant('eve'));
@@ -32,7 +32,7 @@ test('a user with too many leases gets no more until some have ended', async () 
   await grant('eve');
 });
 
-test('leases that have ended do not count, also if their ids are used again', async () => {
+test("leases that are gone don't count, even if their IDs are reused", async () => {
   for (let i = 0; i < 10 * LEASES_MAX; i++) {
     const { id } = await grant('ann', i % 2 === 0 ? 7n : 0n);
     await kv.revokeLease(id);

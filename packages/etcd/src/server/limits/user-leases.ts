@@ -1,9 +1,9 @@
 /**
- * Limits the number of leases per user. A lease needs no permission on a particular key, can last for centuries, and
- * takes memory for as long.
+ * Limits the number of leases per user. A lease doesn't require permission on any particular key,
+ * and it can occupy memory for centuries.
  *
- * Stores do not report the end of a lease. So each grant checks two earlier leases of the user and
- * forgets those that have ended. At most about half of the set are ended leases.
+ * Stores don't report when a lease goes away, so each grant checks two of the user's earlier leases
+ * and prunes any that are gone. As a result, at most about half of the tracked leases are dead.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -76,6 +76,6 @@ export class UserLeases {
 function tooMany(max: number): HoldfastError {
   return new HoldfastError(
     'resource-exhausted',
-    `this user has more than ${max} leases: revoke some, or attach more keys to each`,
+    `This user has more than ${max} leases. Revoke some, or attach more keys to each lease.`,
   );
 }

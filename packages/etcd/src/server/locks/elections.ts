@@ -1,4 +1,7 @@
-/** etcd's Lock and Election primitives on any store. The server waits on behalf of the client. */
+/**
+ * Implements etcd's Lock and Election primitives on any store. The server does the waiting on the
+ * client's behalf.
+ */
 
 import { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -43,7 +46,7 @@ export function lock(
 export async function unlock(kv: ScheduledKv, key: Bytes): Promise<Header> {
   const lease = leaseOf(key);
   if (lease === undefined) {
-    throw invalidArgument('not the key of a lock: expected <name>/<lease in hex>');
+    throw invalidArgument('This is not a lock key. Expected <name>/<lease in hex>.');
   }
   const { header } = await kv.txn({
     compare: [{ key, target: 'lease', result: '=', value: lease }],
@@ -60,7 +63,7 @@ export async function campaign(
   const { name, lease } = request;
   const expired = new HoldfastError(
     'lease-not-found',
-    `the lease ${leaseHex(lease)} of this candidate ended while it waited`,
+    `Lease ${leaseHex(lease)} expired or was revoked while this candidate was waiting.`,
   );
   const { key, createRevision, header } = await requestLock(kv, { ...request, expired, ...wait });
   return { header, leader: { name, key, rev: createRevision, lease } };

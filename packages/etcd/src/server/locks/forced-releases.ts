@@ -1,7 +1,7 @@
 /**
- * Detects transactions that take a lock or an election from its holder. Our clients mark them: the
- * transaction that deletes the lock request also puts a note under the holder's lease, with the reason and
- * the user.
+ * Detects transactions that forcibly take a lock or leadership from its holder. When our clients do
+ * this, the transaction that deletes the lock request also writes a note under the holder's lease,
+ * recording the user and the reason.
  */
 
 import { EMPTY, parseObject, text } from 'holdfast/internal';

@@ -1,4 +1,4 @@
-/** Tests what happens to the lock request of a client that leaves while it waits. */
+/** Tests what happens to a lock request when its client disconnects while waiting. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { eventually, turn, within } from '../../../../../test/support/waiting.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -91,7 +91,7 @@ test('Unlock deletes a lock request of the lease that its key names, and no othe
   for (const key of ['line/7', 'line/7-result', 'line/8', 'line/data', '7']) await put(key);
   for (const key of ['line/7', 'line/8']) await unlock(key);
   for (const key of ['line/7-result', 'line/data', '7']) {
-    await expect(unlock(key)).rejects.toThrow('not the key of a lock');
+    await expect(unlock(key)).rejects.toThrow('not a lock key');
   }
   expect(await line()).toEqual(['7-result', '8', 'data']);
 });

@@ -1,12 +1,12 @@
 /**
- * The line of lock requests under a name, in the format of etcd's own primitives: one key per lease, ordered
- * by create revision. Each lock request waits only for the one before it.
+ * A lock's queue, in the format that etcd's own primitives use: one key per lease, ordered by
+ * create revision. Each lock request only waits for the one directly ahead of it.
  *
- * After the wait, a lock request reads its own key again. If its lease has ended, the lock request fails. If the
- * client leaves or the wait fails, its lock request is deleted. Otherwise its lease could live on and acquire
- * a lock that no client would ever release.
+ * After waiting, a request rereads its own key and fails if its lease is gone. If the client
+ * disconnects or the wait fails, we delete the request. Otherwise, its lease could stay alive and
+ * acquire a lock that nobody would ever release.
  *
- * Values are never read, because each waiting call would keep a copy in memory.
+ * We never read values, because every waiting call would keep a copy in memory.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -224,7 +224,7 @@ async function deletion(
 ): Promise<Bytes> {
   await using watch = kv.watch({ ...from, noPut: true }, { signal });
   for await (const { events } of watch) if (events.length > 0) return from.key;
-  throw new HoldfastError('closed', 'the watch ended while the lock request waited');
+  throw new HoldfastError('closed', 'The watch closed while the lock request was waiting.');
 }
 
 function oldestOf(prefix: Bytes): RangeOperation {
@@ -242,7 +242,10 @@ function first(result: OperationResult | undefined): KeyValue | undefined {
   return result?.type === 'range' ? result.kvs[0] : undefined;
 }
 
-/** Drops a write if `signal` aborts before it is evaluated. The option `signal` would hide the outcome of a later abort. */
+/**
+ * Drops a write if `signal` aborts before the write is evaluated. We avoid the `signal` option
+ * because a later abort would hide the write's outcome.
+ */
 function unlessAborted(signal: AbortSignal): CallOptions {
   return {
     authorize() {

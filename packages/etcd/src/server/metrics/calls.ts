@@ -1,4 +1,7 @@
-/** Metrics of gRPC calls, under Holdfast's names and under those of etcd's gRPC library. */
+/**
+ * gRPC call metrics, exported under both Holdfast's names and the names that etcd's gRPC library
+ * uses.
+ */
 
 import { collectors, type Labels } from 'holdfast/internal';
 import { Counter, Gauge, type Registry } from 'prom-client';
@@ -53,18 +56,16 @@ export class CallMetrics {
     }
     counter(
       'grpc_server_handled_total{grpc_type,grpc_service,grpc_method,grpc_code}',
-      'Calls that ended, by method and gRPC code.',
+      'Completed calls, by method and gRPC code.',
       () => this.#ended(),
     );
     counter(
       'grpc_server_started_total{grpc_type,grpc_service,grpc_method}',
-      'Streams that began; of unary calls, those that ended.',
+      'Started calls. Unary calls are only counted once they complete.',
       () => this.#started(),
     );
-    counter(
-      'etcd_server_proposals_failed_total',
-      'Writes that ended with a fault of the server.',
-      () => this.#failedWrites(),
+    counter('etcd_server_proposals_failed_total', 'Writes that failed with a server error.', () =>
+      this.#failedWrites(),
     );
   }
 

@@ -1,4 +1,7 @@
-/** Histograms in plain numbers, for each call and commit. The `Histogram` of prom-client hashes the labels of each value. */
+/**
+ * Lightweight histograms that are cheap enough to update on every call and commit. We avoid
+ * prom-client's `Histogram` because it hashes the labels for every observation.
+ */
 
 import { type Labels, SECONDS_BUCKETS } from 'holdfast/internal';
 import type { Metric, Registry } from 'prom-client';

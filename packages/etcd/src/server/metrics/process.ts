@@ -1,6 +1,7 @@
 /**
- * Metrics of the process: memory, CPU time, file descriptors and event loop lag. The default metrics of prom-client cannot be
- * stopped with a server, and forget the lag at each read.
+ * Process metrics: memory, CPU time, file descriptors, and event loop lag. We don't use
+ * prom-client's default metrics, because they can't be stopped along with a server and they reset
+ * the lag on every scrape.
  */
 import { readdirSync } from 'node:fs';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
@@ -18,7 +19,9 @@ export function registerProcessMetrics(registry: Registry, clock: Clock): () => 
   const { gauge, counter } = collectors(registry, { Counter, Gauge });
   const startedAtSeconds = clock.wall() / 1_000;
   gauge('process_start_time_seconds', 'Time at which the server started.', () => startedAtSeconds);
-  gauge('process_resident_memory_bytes', 'Memory of the process.', () => process.memoryUsage.rss());
+  gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', () =>
+    process.memoryUsage.rss(),
+  );
   gauge('nodejs_heap_size_used_bytes', 'Heap in use.', () => process.memoryUsage().heapUsed);
   counter('process_cpu_seconds_total', 'User and system CPU time.', () => {
     const { user, system } = process.cpuUsage();
@@ -43,7 +46,7 @@ function registerLagMetrics(registry: Registry, clock: Clock): () => void {
   let sinceMs = clock.now();
   collectors(registry, { Counter, Gauge }).gauge(
     'holdfast_eventloop_lag_seconds{quantile}',
-    'How late the event loop ran, over the last minute at most.',
+    'Event loop lag, measured over up to one minute.',
     () => {
       const lags = QUANTILES.map((quantile): readonly [Labels, number] => [
         { quantile: String(quantile) },

@@ -1,4 +1,4 @@
-/** All metrics of one server, in a registry of its own. */
+/** Collects all of a server's metrics in a dedicated registry. */
 import type { Socket } from 'node:net';
 import { collectors } from 'holdfast/internal';
 import { Counter, Gauge, Registry } from 'prom-client';
@@ -26,11 +26,11 @@ export class ServerMetrics {
     gauge('holdfast_connections', 'Open connections.', () => http2.connections);
     gauge(
       'holdfast_client_memory_bytes',
-      'Memory of incomplete requests, unread responses, open streams and watches.',
+      'Memory used by incomplete requests, unread responses, open streams, and watches.',
       () => this.#backend.clientMemory.heldBytes,
     );
-    gauge('holdfast_calls_active', 'Calls under way.', () => grpc.active);
-    gauge('etcd_server_proposals_pending', 'Calls under way.', () => grpc.active);
+    gauge('holdfast_calls_active', 'Calls in progress.', () => grpc.active);
+    gauge('etcd_server_proposals_pending', 'Calls in progress.', () => grpc.active);
     return registerProcessMetrics(this.#registry, this.#backend.options.clock);
   }
 

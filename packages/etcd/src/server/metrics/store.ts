@@ -1,6 +1,6 @@
 /**
- * Metrics of the store behind a server. A remote store only reports its status; metrics that it
- * does not report are left out, not set to zero.
+ * Metrics for the server's store. A remote store only reports its status, so we omit the other
+ * metrics instead of reporting zero.
  */
 
 import { abortAfter, collectors, type Reading, VERSION } from 'holdfast/internal';
@@ -39,7 +39,7 @@ export class StoreMetrics {
       counter(name, help, read);
     }
     if (!backend.kv.metrics) return;
-    const help = 'Time of a group commit, from its evaluation until it was durable.';
+    const help = 'Time from evaluating a group commit until it is durable.';
     const commits = new Durations();
     for (const name of COMMIT_METRICS) {
       registerDurations(registry, { name, help }, () => commits.values(name));
@@ -93,14 +93,14 @@ export class StoreMetrics {
         'The version of Holdfast.',
         () => [[{ version: VERSION }, 1]],
       ],
-      holdfast_revision: ['Newest revision answered.', revision],
+      holdfast_revision: ['Latest revision sent in a response.', revision],
       holdfast_leases: ['Live leases.', snapshot('leases')],
       holdfast_watchers: [
-        'Watches on the store, including one of each server.',
+        'Watches on the store, including one for each server.',
         snapshot('watches'),
       ],
       holdfast_watch_lag_revisions: [
-        'Revisions by which the slowest watch is behind.',
+        'How many revisions the slowest watch is behind.',
         snapshot('watchLagRevisions'),
       ],
       'holdfast_alarm{alarm}': ['Whether an alarm is active.', alarms],
@@ -108,9 +108,9 @@ export class StoreMetrics {
         'Whether the store responds and has a leader.',
         () => Number(isLed()),
       ],
-      etcd_server_is_leader: ['Whether this member leads.', () => Number(leads())],
-      etcd_server_proposals_committed_total: ['The newest revision answered.', revision],
-      etcd_server_proposals_applied_total: ['The newest revision answered.', revision],
+      etcd_server_is_leader: ['Whether this member is the leader.', () => Number(leads())],
+      etcd_server_proposals_committed_total: ['Latest revision sent in a response.', revision],
+      etcd_server_proposals_applied_total: ['Latest revision sent in a response.', revision],
       etcd_mvcc_db_total_size_in_bytes: ['Size of the store in bytes.', status('sizeBytes')],
       etcd_mvcc_db_total_size_in_use_in_bytes: [
         'Bytes of the store that are in use.',
@@ -127,11 +127,11 @@ export class StoreMetrics {
     return {
       holdfast_lease_expired_total: ['Leases that expired.', () => this.#snapshot('leasesExpired')],
       holdfast_renew_late_total: [
-        'Renewals that came with less than a third of the TTL left.',
+        'Renewals that arrived with less than a third of the TTL left.',
         () => this.#snapshot('renewalsLate'),
       ],
       etcd_server_leader_changes_seen_total: [
-        'Changes of leader or term, seen when metrics were read.',
+        'Leader or term changes observed when metrics were scraped.',
         () => this.#leaderChanges,
       ],
     };

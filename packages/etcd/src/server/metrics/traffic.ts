@@ -1,4 +1,4 @@
-/** Metrics of the bytes sent and received on gRPC connections. */
+/** Counts the bytes sent and received on gRPC connections. */
 import type { Socket } from 'node:net';
 import { collectors } from 'holdfast/internal';
 import { Counter, Gauge, type Registry } from 'prom-client';

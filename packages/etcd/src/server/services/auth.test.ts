@@ -1,4 +1,7 @@
-/** Tests the responses of the Auth service. Clients of etcd recognise its errors by their code and text. */
+/**
+ * Tests the Auth service's responses. etcd clients recognize errors by their exact code and
+ * message.
+ */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';

@@ -1,4 +1,6 @@
-/** The Auth service: users, roles and logins. The rules are in `access/users.ts`. */
+/**
+ * The Auth service, which handles users, roles, and logins. The rules live in `access/users.ts`.
+ */
 
 import { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -147,8 +149,8 @@ export function authService(backend: Backend): Handler[] {
 
 function needsAccessControl(): HoldfastError {
   return invalidArgument(
-    'other machines can reach this server, and only access control keeps them out: to turn it off, ' +
-      'restart the server with --insecure, with client certificates (--client-ca), or on 127.0.0.1',
+    "Can't turn off access control, because other machines can reach this server and nothing else protects it. " +
+      'First restart the server with client certificates (--client-ca), on 127.0.0.1, or with --insecure.',
   );
 }
 
@@ -209,10 +211,10 @@ async function newUser(backend: Backend, request: AuthUserAddRequest): Promise<u
 }
 
 function validPassword(backend: Backend, password: string): string {
-  if (password.endsWith('\0')) throw invalidArgument('a password must not end with a zero byte');
+  if (password.endsWith('\0')) throw invalidArgument('A password must not end with a zero byte.');
   const lengthMin = backend.options.passwordLengthMin ?? PASSWORD_LENGTH_MIN;
   if (password.length >= lengthMin && password.length <= PASSWORD_LENGTH_MAX) return password;
-  throw invalidArgument(`a password must have ${lengthMin} to ${PASSWORD_LENGTH_MAX} characters`);
+  throw invalidArgument(`A password must have ${lengthMin} to ${PASSWORD_LENGTH_MAX} characters.`);
 }
 
 function permissionToModel({ permType, key, rangeEnd }: WirePermission): Permission {

@@ -4,7 +4,7 @@ import { ClusterService } from '../../wire/messages/methods.ts';
 
 test.each([
   ['MemberRemove', 9, 'not enough started members'],
-  ['MemberUpdate', 12, 'this server has one member'],
+  ['MemberUpdate', 12, 'A Holdfast server is always a single-member cluster'],
   ['MemberPromote', 9, 'can only promote a learner member'],
 ] as const)('%s refuses the only member, and finds no other', async (name, code, reason) => {
   await using fixture = await ServerFixture.open();

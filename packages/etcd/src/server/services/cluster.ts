@@ -1,6 +1,6 @@
 /**
- * The Cluster service. Each server is a cluster with one member. Requests that need a second member
- * are refused with etcd's errors.
+ * The Cluster service. Each server presents itself as a single-member cluster, and rejects requests
+ * that need a second member with the same errors as etcd.
  */
 import { HoldfastError } from 'holdfast';
 import type { MemberInit } from '../../wire/messages/gen/rpc.ts';
@@ -51,6 +51,6 @@ export function clusterService(backend: Backend): Handler[] {
 function singleMember(): HoldfastError {
   return new HoldfastError(
     'unsupported',
-    'this server has one member; to run several servers, use etcd as their store',
+    'A Holdfast server is always a single-member cluster. To run several servers, use etcd as their store.',
   );
 }

@@ -1,4 +1,4 @@
-/** The Extensions service: Holdfast's own methods, which etcd does not have. */
+/** The Extensions service, which provides the Holdfast methods that etcd doesn't have. */
 import { invalidArgument } from 'holdfast/backend';
 import { ExtensionsService } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
@@ -29,7 +29,7 @@ export function extensionsService(backend: Backend): Handler[] {
       const hasAccounts = access.state.users.size + access.state.roles.size > 0;
       if (!hasAccounts && !(await tenants.hasData())) return {};
       throw invalidArgument(
-        'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --store',
+        'Copying through this server would leave out its users, roles, and tenants. Stop the server, and copy from its --store directly.',
       );
     }),
     unary(ExtensionsService.SignToken, async (request, call) => {

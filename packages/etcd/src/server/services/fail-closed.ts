@@ -1,4 +1,4 @@
-/** Refuses calls while the server cannot know the current permissions. */
+/** Rejects calls while the server can't confirm that its permissions are up to date. */
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { ElectionService, KVService as KV, LockService } from '../../wire/messages/methods.ts';
 import { plainRpcError, UNAVAILABLE } from '../../wire/messages/status.ts';
@@ -7,7 +7,10 @@ import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import type { Handler, StreamHandler, UnaryHandler } from './service.ts';
 
-/** `checkedKv` covers the keys that these methods read and write, so they need no confirmation beforehand. */
+/**
+ * `checkedKv` already covers the keys that these methods read and write, so we don't need to
+ * confirm permissions first.
+ */
 const CHECKED_BY_STORE = new Set<Method>([
   KV.Range,
   KV.Put,
@@ -62,5 +65,5 @@ function stream(handler: StreamHandler, { availability }: Backend): StreamHandle
 /** etcd's Go client gives up its watches at "no leader". Like etcd, the server sends that only to clients that ask for it. */
 function endOfStream(call: Call): Error {
   if (call.header('hasleader') === 'true') return STORE_LOST;
-  return plainRpcError(UNAVAILABLE, 'the server has lost its store', 'unavailable');
+  return plainRpcError(UNAVAILABLE, "The server can't reach its store.", 'unavailable');
 }

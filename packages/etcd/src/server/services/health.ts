@@ -1,4 +1,4 @@
-/** gRPC's standard health service. The empty service name stands for the whole server. */
+/** The standard gRPC health service. An empty service name refers to the whole server. */
 import { abortable, deferred, linkAbort } from 'holdfast/internal';
 import {
   type HealthCheckRequest,

@@ -1,4 +1,4 @@
-/** All services of a server: the handler of each method, by gRPC path. */
+/** Maps each gRPC path to its handler, across all of the server's services. */
 import { METHODS } from '../../wire/messages/methods.ts';
 import type { Backend } from '../backend.ts';
 import { authService } from './auth.ts';

@@ -29,7 +29,8 @@ export function leaseService(backend: Backend): Handler[] {
     unary(LeaseService.LeaseLeases, async (_request, call) => {
       backend.requireOperator(call);
       const operator = backend.kvCalls.operator(call);
-      if (!operator) throw new HoldfastError('unsupported', 'this store does not list its leases');
+      if (!operator)
+        throw new HoldfastError('unsupported', "This store doesn't support listing leases.");
       const [ids, { header }] = [await operator.leases(), await backend.kvCalls.status()];
       return { header: backend.header(header), leases: ids.map((ID) => ({ ID })) };
     }),

@@ -1,4 +1,4 @@
-/** Tests the terms of a leader through the Election service. */
+/** Tests leadership terms through the Election service. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { refusedCall, ServerFixture } from '../../../test/security/server-fixture.ts';

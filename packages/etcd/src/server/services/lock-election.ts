@@ -126,7 +126,7 @@ function requireShortName({ length }: Uint8Array, { capabilities }: ScheduledKv)
   if (length < keyBytesMax) return;
   throw new HoldfastError(
     'key-too-large',
-    `the name of the election has ${length} bytes; fewer than ${keyBytesMax} are allowed`,
+    `The election name is ${length} bytes long, but it must be shorter than ${keyBytesMax} bytes.`,
   );
 }
 

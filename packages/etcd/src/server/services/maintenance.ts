@@ -1,4 +1,4 @@
-/** The Maintenance service: status, alarms, checksums and snapshots. */
+/** The Maintenance service, which handles status, alarms, checksums, and snapshots. */
 import { createHash } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
 import type { Operator } from '../../kv/contract.ts';
@@ -27,7 +27,7 @@ export function maintenanceService(backend: Backend): Handler[] {
     if (found) return found;
     throw new HoldfastError(
       'unsupported',
-      'the store behind this server has its own tools for this; use those',
+      "This server can't run that operation on the store behind it. Use the store's own tools instead.",
     );
   };
   const header = async (): Promise<ReturnType<Backend['header']>> =>

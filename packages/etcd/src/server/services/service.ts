@@ -1,6 +1,6 @@
 /**
- * How services are written: one function per method, with decoded messages. The functions do not
- * depend on the transport, which is gRPC or the JSON gateway.
+ * Building blocks for services. Each method is a function that works with decoded messages, so the
+ * same code serves both gRPC and the JSON gateway.
  */
 import { invalidArgument } from 'holdfast/backend';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
@@ -57,5 +57,5 @@ export function stream<M extends Method>(
 /** Returns the request of a server stream. Errors: `invalid-argument`. */
 export async function singleRequest<T>(requests: AsyncIterable<T>): Promise<T> {
   for await (const request of requests) return request;
-  throw invalidArgument('the call has no message: send one request');
+  throw invalidArgument('The call has no message. Send one request message.');
 }

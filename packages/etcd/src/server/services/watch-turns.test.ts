@@ -1,4 +1,7 @@
-/** Tests the Watch service without a network. Work for many watches of one stream must not block the event loop. */
+/**
+ * Tests that a stream with many watches doesn't block the event loop. Calls the Watch service
+ * directly, without a network.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -1,4 +1,4 @@
-/** Tests etcd's protocol for the watches of one stream, over gRPC. */
+/** Tests etcd's watch stream protocol over gRPC. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { within } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';

@@ -1,10 +1,11 @@
 /**
- * The Watch service. One stream carries many watches, each with its own id. The protocol is etcd's:
+ * The Watch service. One stream carries many watches, each with its own ID. It follows etcd's
+ * protocol:
  *
- *   - `created` comes before any event of a watch
- *   - a watch that is refused gets one response, with `created`, `canceled` and id -1
- *   - the events of one revision are not split, unless the client asked for fragments
- *   - a progress response is sent when all watches of the stream have reached its revision
+ * - A watch's `created` response comes before any of its events.
+ * - A rejected watch gets a single response with `created`, `canceled`, and ID -1.
+ * - Events from one revision aren't split up unless the client asked for fragments.
+ * - A progress response is sent once every watch on the stream has reached its revision.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -167,7 +168,10 @@ class WatchStream {
   #lastResumed = 0;
   /** Resolves when the outlet has room again. Requests wait for it. */
   #room: Deferred<void> | undefined;
-  /** The number of rechecks in progress after changes of users or roles. Watches deliver nothing meanwhile. */
+  /**
+   * The number of permission rechecks in progress after changes to users or roles. Watches don't
+   * deliver events until they finish.
+   */
   #rechecks = 0;
   #closed = false;
 
@@ -276,7 +280,7 @@ class WatchStream {
   }: WatchCreateRequest): string | undefined {
     if (startRevision < 0) return 'etcdserver: mvcc: required revision has been compacted';
     // Decoding rounds larger ids to `MAX_SAFE_INTEGER`, so that id is refused, too.
-    if (Math.abs(watchId) >= Number.MAX_SAFE_INTEGER) return 'choose a watch ID below 2^53 - 1';
+    if (Math.abs(watchId) >= Number.MAX_SAFE_INTEGER) return 'The watch ID must be below 2^53 - 1.';
     if (watchId !== 0 && this.#running.has(watchId)) {
       return 'mvcc: duplicate watch ID provided on the WatchStream';
     }
@@ -380,7 +384,7 @@ class WatchStream {
     this.#sendProgress();
   }
 
-  /** Includes the watches that are created meanwhile. */
+  /** Also covers watches that are created during the iteration. */
   *#askAllForProgress(): Generator<void, void> {
     for (const running of this.#running.values()) yield this.#askForProgress(running);
   }

@@ -1,13 +1,14 @@
 /**
- * The keys that sign tokens, and their rotation. Pure functions: time and new keys are
- * arguments.
+ * The keys that sign fencing tokens, and the rules for rotating them. These functions are pure, so
+ * callers pass in the time and any new keys.
  *
- *   signing   signs tokens, in one epoch only
- *   next      signs after the next rotation; published early, so that guards know it in time
- *   retired   public keys only; published until every token they signed has expired
+ *   signing   signs tokens, and only in one epoch
+ *   next      takes over at the next rotation, and is published early so that guards already have it
+ *   retired   public keys that stay published until every token they signed has expired
  *
- * No key signs in a later epoch than the one it was made in. A restored copy of a store has a higher
- * epoch number, so it signs with new keys, and guards of the original store reject its tokens.
+ * A key never signs in a later epoch than the one it was created in. A restored copy of a store has
+ * a higher epoch number, so it signs with new keys, and guards that trust the original store reject
+ * its tokens.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -95,7 +96,7 @@ export function decodeKeyring(stored: Bytes): Keyring {
   } catch (cause) {
     throw new HoldfastError(
       'corrupt',
-      'the stored signing keys are damaged; discard them to make new ones',
+      'The stored signing keys are corrupt. Discard them to generate new ones.',
       { cause },
     );
   }

@@ -119,7 +119,7 @@ describe('signing keys', () => {
     expect(after.filter((id) => before.includes(id))).toEqual([]);
   });
 
-  test('sign tokens of one epoch: a restored copy signs with other keys than its original', async () => {
+  test('sign tokens for one epoch only, so a restored copy uses different keys than the original', async () => {
     const keys = server();
     const before = await idsOf(keys);
     await kv.raiseEpoch(1);

@@ -1,9 +1,9 @@
 /**
- * Stores the signing keys in one record of the store, which no client can access. Changes use
- * compare-and-set, so that all servers that share a store sign with the same keys.
+ * Stores the signing keys in a single record that clients can't access. Updates use
+ * compare-and-set, so all servers that share a store sign with the same keys.
  *
- * Each use reads the record again. With a cached key, a server could sign with a key that another
- * server has retired, or discarded because it was stolen.
+ * We reread the record on every use. With a cache, a server could sign with a key that another
+ * server had already retired, or discarded because it was stolen.
  */
 import { createPrivateKey, type KeyObject, sign } from 'node:crypto';
 import { type Clock, HoldfastError } from 'holdfast';
@@ -128,7 +128,10 @@ export class SigningKeys {
       onRotate(next.signing.id);
       return next;
     }
-    throw new HoldfastError('conflict', 'other servers keep changing the signing keys; try again');
+    throw new HoldfastError(
+      'conflict',
+      'The update failed because other servers keep changing the signing keys. Try again.',
+    );
   }
 
   async #read(): Promise<Stored> {
@@ -151,7 +154,7 @@ function privateKey({ public: x }: KeyPair, d: string): KeyObject {
   } catch (cause) {
     throw new HoldfastError(
       'corrupt',
-      'the stored signing key is damaged; discard the keys to make new ones',
+      'The stored signing key is corrupt. Discard the keys to generate new ones.',
       { cause },
     );
   }

@@ -1,9 +1,9 @@
 /**
- * Checks that a lock request may be signed: its client must hold the lock or election now.
+ * Checks that a client currently holds a lock or leads an election before we sign its token.
  *
- * A lock request is a key `<name>/<lease in hex>` that is attached to this lease. The oldest lock request under a
- * name is the holder's; the others wait. A waiter's token is higher than the holder's, so a guard
- * that accepted it too early would reject the holder.
+ * A lock request is a key named `<name>/<lease in hex>` and attached to that lease. The oldest
+ * request under a name holds the lock, and the rest are waiting. A waiter's token is higher than
+ * the holder's, so a guard that accepted it too early would fence off the real holder.
  */
 
 import { HoldfastError, type Token } from 'holdfast';
@@ -64,18 +64,18 @@ export async function heldLockRequest(
     hasOlder,
   } = await readOneLockRequest(send, lockRequest.resource, key);
   if (stored?.kv.lease !== lockRequest.lease)
-    throw notHeld('there is no lock request of this lease');
+    throw notHeld('no lock request was found for this lease');
   if (stored.description.mode !== 'exclusive') {
     throw invalidArgument(
-      'only exclusive locks and elections can be signed, not permits or read locks',
+      "Only exclusive locks and elections support signed tokens. Semaphore permits and read locks don't.",
     );
   }
   if (hasOlder) {
-    throw notHeld('the lock request is still waiting; only the holder’s token can be signed');
+    throw notHeld('the lock request is still waiting');
   }
   const token = tokenAt(header, stored.kv.createRevision);
   if (request.token !== 0 && request.token !== token) {
-    throw notHeld(`the lock request there has token ${token}, not ${request.token}`);
+    throw notHeld(`the lock request has token ${token}, not ${request.token}`);
   }
   return { header, resource: lockRequest.resource, lease: lockRequest.lease, token };
 }
@@ -88,14 +88,14 @@ async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promi
     backend.leaseOwners.find(lease, identity.user),
   );
   if (owner !== undefined && owner !== identity.user)
-    throw notHeld('another user holds the lock request');
+    throw notHeld('the lock request belongs to another user');
 }
 
 function parseLockRequest({ key, lease }: LockRequestRef): ParsedLockRequest {
   const slash = key.lastIndexOf(SLASH);
   const named = parseLockRequestKey(text(key))?.lease;
   if (named === undefined || named === 0n) {
-    throw invalidArgument('not the key of a lock or an election: expected <name>/<lease in hex>');
+    throw invalidArgument('This is not a lock or election key. Expected <name>/<lease in hex>.');
   }
   const resource = resourceOf(key.subarray(0, slash));
   if (lease !== 0n && lease !== named) {
@@ -116,12 +116,15 @@ function resourceOf(name: Bytes): string {
   const isAmbiguous = !equalBytes(utf8(resource), name) || resource.startsWith('\ufeff');
   if (isAmbiguous || resource.length > NAME_LENGTH_MAX) {
     throw invalidArgument(
-      `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be signed`,
+      `To sign a token, the lock name must be valid UTF-8 and 1 to ${NAME_LENGTH_MAX} characters long.`,
     );
   }
   return resource;
 }
 
 function notHeld(why: string): HoldfastError {
-  return new HoldfastError('lock-lost', `not held: ${why}`);
+  return new HoldfastError(
+    'lock-lost',
+    `Can't sign the token because the lock is not held: ${why}.`,
+  );
 }

@@ -1,4 +1,7 @@
-/** The public signing keys, which guards read at a well-known URL without authentication. */
+/**
+ * Serves the public signing keys at a well-known URL, where guards can fetch them without
+ * authentication.
+ */
 import { createHash } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
 import { writeSigningKeys } from 'holdfast/internal';

@@ -1,4 +1,7 @@
-/** Events between the steps of signing: a raised epoch number, a paused server, an expired lease. */
+/**
+ * Tests what happens if the epoch number is raised, the server pauses, or the lease expires partway
+ * through signing.
+ */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -118,7 +121,7 @@ describe('a signed token', () => {
     });
   });
 
-  test('is only for the holder, also when many older locks share its prefix', async () => {
+  test('is only for the holder, even when many older locks share its prefix', async () => {
     for (let at = 0; at < 20; at++) await requestLock(`a/${at}`);
     const holder = await requestLock('a');
     const waiter = await requestLock('a');

@@ -1,11 +1,12 @@
 /**
- * Signs a token: a statement of the resource, its holder, the token and an expiry time.
+ * Creates a signed token, which states the resource, its holder, the fencing token, and an
+ * expiration time.
  *
- * The order of the steps matters:
+ * The steps have to run in this order:
  *
- *   1. Read the clock. A server that pauses before it signs must not extend the expiry.
- *   2. Check the lock request.
- *   3. Read the key, so that the key is not one that was retired before step 1.
+ * 1. Read the clock first, so that a pause before signing can't extend the expiration time.
+ * 2. Check the lock request.
+ * 3. Read the signing key last, so that we never use a key that was retired before step 1.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -55,7 +56,10 @@ export async function signToken(
     };
     return { header, claims, validMs, signed: writeSignedToken(claims, signer.keyId, signer.sign) };
   }
-  throw new HoldfastError('conflict', 'the epoch number keeps being raised; try again');
+  throw new HoldfastError(
+    'conflict',
+    "Can't sign the token because the epoch number keeps changing. Try again.",
+  );
 }
 
 /** The remaining lifetime of the lease, without further renewals, up to the limit of guards. */
@@ -65,7 +69,7 @@ async function remainingLifeMs(backend: Backend, lease: LeaseId, call: Call): Pr
   );
   const validMs = Math.floor(Math.min(remainingTtlMs, SIGNED_TOKEN_LIFE_MS_MAX));
   if (validMs > 0) return validMs;
-  throw new HoldfastError('lease-not-found', `lease ${leaseHex(lease)} has ended`);
+  throw new HoldfastError('lease-not-found', `Lease ${leaseHex(lease)} expired or was revoked.`);
 }
 
 /** Only what the server has verified: the lease, and the user if access control is on. */

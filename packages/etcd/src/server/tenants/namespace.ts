@@ -1,8 +1,9 @@
 /**
- * A view of a store in which a caller sees only its own keys.
+ * A view of the store in which a caller only sees its own keys.
  *
- * Keys in requests are translated to their stored form, and keys in responses back. Ranges, including those without an
- * end, are clipped to the namespace. Revisions are those of the history that all namespaces share.
+ * Keys are translated to their stored form in requests, and translated back in responses. Ranges
+ * are clipped to the namespace, even open-ended ones. All namespaces share one sequence of
+ * revisions.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -142,7 +143,7 @@ export class TenantNamespace extends Namespace {
 
   storedKey(key: Bytes): Bytes {
     // Refuse an empty key here: with the prefix it would be valid, so the store would accept it.
-    if (key.length === 0) throw new HoldfastError('key-empty', 'a key must have at least one byte');
+    if (key.length === 0) throw new HoldfastError('key-empty', "A key can't be empty.");
     return concatBytes(this.#prefix, key);
   }
 
@@ -178,7 +179,7 @@ export class PublicNamespace extends Namespace {
   storedKey(key: Bytes): Bytes {
     if (this.owns(key)) return key;
     throw invalidArgument(
-      'keys that begin with a zero byte are reserved for the server; choose another key',
+      'Keys that start with a zero byte are reserved for the server. Choose a different key.',
     );
   }
 
@@ -206,7 +207,7 @@ export class PublicNamespace extends Namespace {
     return call;
   }
 
-  // Results contain no keys of the server, so they need no translation.
+  // Results never contain the server's internal keys, so they don't need to be translated.
 
   override txnResult(stored: Promise<TxnResult>): Promise<TxnResult> {
     return stored;

@@ -1,8 +1,9 @@
 /**
- * Keeps the name and the epoch number of a store when clients delete keys. Without them, new tokens could be lower than
- * earlier ones, and guards would refuse every grant.
+ * Protects the store's backend ID and epoch number when clients delete keys. Without them, new
+ * fencing tokens could be lower than earlier ones, and guards would reject every grant.
  *
- * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
+ * A range delete that covers one of these keys is rewritten as a nested transaction that deletes
+ * everything around it.
  */
 
 import { invalidArgument } from 'holdfast/backend';
@@ -57,7 +58,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'delete') return deleteAround(operation);
   if (operation.type === 'put' && changesPermanentKey(operation)) {
     throw invalidArgument(
-      'the server keeps its epoch number and its name under these keys: begin an epoch with holdfast store advance, and set a name without a lease, of at most 64 bytes',
+      'This key is reserved for the server\'s epoch number or backend ID. To start a new epoch, run "holdfast store advance". A backend ID must be at most 64 bytes and can\'t have a lease.',
     );
   }
   return operation;

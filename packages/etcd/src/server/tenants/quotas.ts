@@ -1,4 +1,4 @@
-/** Enforces the limits of one tenant. */
+/** Enforces a tenant's quotas. */
 
 import { type Clock, HoldfastError } from 'holdfast';
 import type { Bytes } from 'holdfast/internal';
@@ -85,7 +85,7 @@ export class Quotas {
     if (leases === undefined) return grant();
     await this.#leases.follow();
     const room = this.#leases.reserve({ keys: 1, bytes: 0 }, { keys: leases });
-    if (!room) throw tenantFullError(`its limit is ${leases} leases`);
+    if (!room) throw tenantFullError(`its limit is ${leases} leases.`);
     return this.#leases.spend(room, grant);
   }
 
@@ -122,7 +122,9 @@ export class Quotas {
         keys === undefined ? [] : `${keys} keys`,
         bytes === undefined ? [] : `${bytes} bytes`,
       ];
-      throw tenantFullError(`its limit is ${limits.flat().join(' and ')}; delete keys`);
+      throw tenantFullError(
+        `its limit is ${limits.flat().join(' and ')}. Delete keys to make room.`,
+      );
     };
     return usage.runAlone(growthMax, workIfRoom, putsIn);
   }
@@ -137,6 +139,6 @@ function putsIn({ results }: Pick<TxnResult, 'results'>): boolean {
 function exhausted(what: string): HoldfastError {
   return new HoldfastError(
     'resource-exhausted',
-    `the limit of this tenant is ${what}; the request was refused`,
+    `The request was rejected because this tenant is limited to ${what}.`,
   );
 }

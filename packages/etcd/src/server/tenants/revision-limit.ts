@@ -1,9 +1,9 @@
 /**
- * Limits what one tenant adds to the past revisions of an etcd. etcd keeps every revision until a compaction, and refuses the
- * writes of all tenants once it is full.
+ * Limits how much one tenant can add to etcd's revision history. etcd keeps every revision until
+ * compaction, and once it's full, it rejects writes from all tenants.
  *
- * A put also pays for the later deletion of its key, and a grant for the end of its lease. So deletes and revocations are
- * counted, and yet never refused.
+ * A put is charged up front for its key's eventual deletion, and a lease grant for the lease's
+ * removal. That way, deletes and revocations are accounted for but never have to be rejected.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -86,7 +86,7 @@ class PastRevisions {
     if (!this.#hasRoom(most)) await this.#statusReads.get('', () => this.#dropCompacted());
     if (!this.#hasRoom(most)) {
       throw tenantFullError(
-        `its limit is ${this.#bytesMax} bytes of past revisions, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-revision-bytes`,
+        `its limit is ${this.#bytesMax} bytes of past revisions, and this request needs ${most}. Wait until etcd is compacted, send smaller requests, or raise --tenant-revision-bytes.`,
       );
     }
     this.#reservedBytes += most;

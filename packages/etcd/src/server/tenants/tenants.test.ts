@@ -142,10 +142,10 @@ describe('keys', () => {
         expect(results).toEqual([{ type: 'delete', deleted: 0, prevKvs: [] }]);
       }
       await expect(put(view, epochKey, '0')).rejects.toThrow(
-        'begin an epoch with holdfast store advance',
+        'To start a new epoch, run "holdfast store advance"',
       );
       const { id } = await view.grantLease({ ttlMs: 10_000 });
-      await expect(put(view, name, 'n', id)).rejects.toThrow('set a name without a lease');
+      await expect(put(view, name, 'n', id)).rejects.toThrow("can't have a lease");
       await expect(put(view, name, 'n'.repeat(65))).rejects.toThrow('at most 64 bytes');
       expect(await keys(view)).toEqual([name, epochKey]);
     },

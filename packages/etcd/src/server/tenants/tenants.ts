@@ -1,10 +1,10 @@
 /**
- * Isolates the tenants of a server from each other.
+ * Isolates a server's tenants from each other.
  *
- * A user named `acme/ann` belongs to tenant `acme`. The keys of a tenant are stored below a prefix
- * that no other tenant can access. It can use only leases that it granted itself. Its limits are
- * checked before a request reaches the store, so it cannot delay the commits of others. Users
- * without a slash in their name have no tenant, and their keys have no prefix.
+ * A user named `acme/ann` belongs to the tenant `acme`. Each tenant's keys are stored under a
+ * prefix that other tenants can't access, and a tenant can only use leases that it created. Quotas
+ * are checked before a request reaches the store, so one tenant can't delay another's commits.
+ * Users without a slash in their name don't belong to a tenant, and their keys aren't prefixed.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -142,13 +142,16 @@ function tenantView({ own, leases, quotas }: ViewOptions): Kv {
 }
 
 export function leaseNotFound(id: LeaseId): HoldfastError {
-  return new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
+  return new HoldfastError(
+    'lease-not-found',
+    `Lease ${leaseHex(id)} doesn't exist. It may have expired or been revoked.`,
+  );
 }
 
 function notForTenants(): HoldfastError {
   return new HoldfastError(
     'permission-denied',
-    'all tenants share the revisions, so only an operator may do this',
+    'Only an operator can do this, because all tenants share the revision history.',
   );
 }
 

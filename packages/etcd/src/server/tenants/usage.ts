@@ -1,7 +1,8 @@
 /**
- * Counts the keys and bytes below a prefix: once by reading them, then by following a watch. A write reserves its room
- * when the limit is checked, so that concurrent writes cannot exceed it together. Close to the limit, writes run one at
- * a time, because only then is it known which values they replace.
+ * Counts the keys and bytes under a prefix by reading them once and then watching for changes. A
+ * write reserves its space during the quota check, so concurrent writes can't add up to more than
+ * the limit. Near the limit, writes run one at a time, because that's the only way to know which
+ * values they replace.
  */
 import {
   type Bytes,
@@ -128,7 +129,8 @@ export class Usage {
 
   /** Whether a write stays within the limits, or adds nothing. Call it in `runAlone`. */
   async hasRoomFor(request: TxnRequest, limits: UsageLimits): Promise<boolean> {
-    // Taken before the sizes are read: if a key is deleted meanwhile, the sum is too high, never too low.
+    // Capture the totals before reading the sizes. If a key is deleted in between, we overestimate
+    // instead of underestimating.
     const [keys, bytes] = [this.#keys, this.#bytes];
     const growth = growthOf(request, await this.#sizesFor(request));
     const fits = (adds: number, before: number, limit = Number.POSITIVE_INFINITY): boolean =>

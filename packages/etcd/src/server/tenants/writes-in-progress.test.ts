@@ -1,4 +1,6 @@
-/** The answer to a change of permissions waits for all writes that were authorized before it. */
+/**
+ * Tests that a permission change isn't acknowledged until all previously authorized writes finish.
+ */
 import { expect, test } from 'vitest';
 import { turn } from '../../../../../test/support/waiting.ts';
 import { deferred } from '../../../../holdfast/src/base/deferred.ts';

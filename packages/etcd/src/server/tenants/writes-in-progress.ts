@@ -1,6 +1,6 @@
 /**
- * Tracks running writes. A change of permissions is acknowledged only after the writes that were authorized before it
- * have ended.
+ * Tracks writes in progress, so that a permission change isn't acknowledged until all previously
+ * authorized writes finish.
  */
 import { type Deferred, deferred } from 'holdfast/internal';
 

@@ -1,6 +1,7 @@
 /**
- * The events of a long batch, shared by all watches that send it. The events are encoded once, in fragments. Their
- * memory is charged to one watch at a time: when that watch has sent them or has ended, the charge moves to the next.
+ * Shares a large batch of events between all the watches that send it. The events are encoded once,
+ * in fragments. Their memory is charged to one watch at a time, and the charge moves to the next
+ * watch when the current one finishes sending or closes.
  */
 import { type Bytes, concatBytes } from 'holdfast/internal';
 import { type Event, weighEvents } from '../../kv/model/watch/watch.ts';

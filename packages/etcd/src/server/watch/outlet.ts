@@ -1,9 +1,9 @@
 /**
- * Sends the responses of one watch stream, to gRPC or to the JSON gateway.
+ * Sends a watch stream's responses over gRPC or the JSON gateway.
  *
- * For gRPC, a batch that many watches share is encoded once. Each watch gets a copy of a short
- * message with its own id. Long messages are sent in pieces, as the client reads them. Short messages
- * of one turn of the event loop are sent together.
+ * For gRPC, a batch that many watches share is only encoded once. Short messages are copied for
+ * each watch with that watch's ID, and are sent together once per event loop turn. Long messages
+ * are sent in pieces as the client reads them.
  */
 import { type Bytes, type Deferred, deferred } from 'holdfast/internal';
 import { type WatchBatch, weighEvents } from '../../kv/model/watch/watch.ts';

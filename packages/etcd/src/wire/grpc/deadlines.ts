@@ -1,7 +1,7 @@
 /**
- * Tracks the deadlines of many calls, so that a single timer can serve them. Deadlines close to each other share a
- * slot, so adding and removing a call usually allocates nothing. In exchange a deadline may expire late, by 1/64 of its
- * timeout or 8 ms, whichever is more.
+ * Tracks the deadlines for many calls so that they can share one timer. Nearby deadlines share a
+ * slot, so adding or removing a call usually doesn't allocate. The tradeoff is that a deadline can
+ * fire late by up to 1/64 of its timeout or 8 ms, whichever is greater.
  */
 
 import { type Indexed, UnorderedSet } from '../../base/unordered-set.ts';

@@ -1,13 +1,13 @@
 /**
- * Splits the data of a stream into gRPC's length-prefixed messages. The result does not depend on
- * how the input is split into chunks.
+ * Splits a stream's data into gRPC's length-prefixed messages. The result is the same no matter how
+ * the input is chunked.
  *
  *   reader.push(chunk);
  *   for (let m = reader.next(); m !== undefined; m = reader.next()) …
  *
- * A message that lies in one chunk is returned as a view of it. Memory grows with the received
- * bytes, not with the length that a prefix announces. After an error, `next` and `end` throw it
- * again on each call.
+ * A message that fits within one chunk is returned as a view of that chunk. Memory use grows with
+ * the bytes actually received, not with the length that a prefix claims. After an error, every call
+ * to `next` or `end` throws that error again.
  */
 
 import { HoldfastError } from 'holdfast';

@@ -1,4 +1,7 @@
-/** gRPC metadata: the custom headers of a call. Binary values (names that end in `-bin`) are not supported. */
+/**
+ * Handles gRPC metadata, which is a call's custom headers. Binary values (names ending in `-bin`)
+ * aren't supported.
+ */
 import { invalidArgument } from 'holdfast/backend';
 import type { Header } from '../http2/headers.ts';
 

@@ -1,4 +1,4 @@
-/** The request headers of a gRPC call: parsed by the server, built by the client. */
+/** Builds gRPC request headers on the client and parses them on the server. */
 import { invalidArgument } from 'holdfast/backend';
 import { type Header, type HeaderList, headerValue } from '../http2/headers.ts';
 import { INTERNAL, type RpcStatus, UNIMPLEMENTED } from '../messages/status.ts';

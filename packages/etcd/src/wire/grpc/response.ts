@@ -1,6 +1,6 @@
 /**
- * Parses the response headers and trailers of a gRPC call on the client. Results are cached per
- * header list, because equal lists of a connection are the same object.
+ * Parses gRPC response headers and trailers on the client. Results are cached per header list,
+ * which works because a connection reuses the same object for identical lists.
  */
 import { type HeaderList, headerValue } from '../http2/headers.ts';
 import { INTERNAL, type RpcStatus, UNIMPLEMENTED, UNKNOWN } from '../messages/status.ts';
@@ -55,20 +55,20 @@ export function readTrailers(trailers: HeaderList): RpcStatus {
   return status;
 }
 
-const NO_STATUS: RpcStatus = { code: UNKNOWN, message: 'the answer ended without a status' };
+const NO_STATUS: RpcStatus = { code: UNKNOWN, message: 'the response ended without a status' };
 
 /** The stream ended with a DATA frame, so the status is unknown. */
 export const NO_TRAILERS: RpcStatus = {
   code: INTERNAL,
-  message: 'the answer ended without trailers',
+  message: 'the response ended without trailers',
 };
 
 /** A unary call that succeeded must have exactly one message. */
 export const NO_MESSAGE: RpcStatus = {
   code: INTERNAL,
-  message: 'the answer has no message',
+  message: 'the response has no message',
 };
 export const TWO_MESSAGES: RpcStatus = {
   code: INTERNAL,
-  message: 'the answer has more than one message',
+  message: 'the response has more than one message',
 };

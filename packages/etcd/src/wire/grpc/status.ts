@@ -1,5 +1,5 @@
 /**
- * Encodes and decodes the status in the trailers of a call: `grpc-status`, and the percent-encoded
+ * Encodes and decodes a call's status trailers: `grpc-status` and the percent-encoded
  * `grpc-message`.
  */
 
@@ -85,6 +85,6 @@ export function statusOfHttp(httpStatus: string | undefined, what: string): RpcS
   const number = Number(httpStatus);
   return {
     code: codeOfHttpStatus(number),
-    message: `the peer did not answer with gRPC (HTTP ${httpStatus ?? 'without status'}, ${what})`,
+    message: `The server didn't respond with gRPC (HTTP ${httpStatus ?? 'without status'}, ${what}).`,
   };
 }

@@ -1,24 +1,30 @@
 /**
- * An HTTP/2 connection (RFC 9113, RFC 7541) as a state machine without I/O, for clients and servers.
- * The result does not depend on how the input is split into chunks.
+ * An HTTP/2 client or server connection (RFC 9113, RFC 7541), implemented as a state machine
+ * without I/O. It behaves the same no matter how the input is chunked.
  *
  *   const connection = new Connection('server', { handler, control });
  *   connection.receive(chunk, now);             // calls the handlers, synchronously
  *   const bytes = connection.takeOutput();      // write them, then connection.giveBack(bytes)
  *
- * - `handler` receives the events of streams, `control` those of the connection. Handlers may send from within an event, and
- *   must not throw.
- * - The events of a stream: `onHeaders` once, then `onData` any number of times. The stream ends with the `end` of
- *   `onHeaders` or `onData`, or with `onTrailers`. Instead, `onReset` may come once at any point. There is no event after it,
- *   and none after our own `stream.reset()`. Every stream ends in one of these ways, also when the connection is lost.
- * - `onReset` with REFUSED_STREAM means that the peer did not process the request: it was refused, beyond the peer's last
- *   stream, or never sent. With any other code it may have been processed.
- * - Sending: `stream.sendHeaders(list, end)`, `sendData(bytes, end)`, `sendTrailers(list)`. A client opens a stream with
- *   `request(headers, end)` while `canRequest` is true. The encoding of frozen header lists is cached. Received header lists
- *   are shared by calls with equal headers: use their identity as a cache key, and never change them.
- * - Received data is a view of the chunk passed to `receive`, valid until that buffer is reused.
- * - `control.onOutput` is called once per event-loop turn when there is output that `receive` did not cause.
- * - The argument `now` of `receive` is in milliseconds. Only rate limits depend on it.
+ * - `handler` receives stream events, and `control` receives connection events. Handlers can send
+ *   while handling an event, but must not throw.
+ * - A stream emits `onHeaders` once and then `onData` any number of times. It finishes with
+ *   `onTrailers`, or with the `end` flag on `onHeaders` or `onData`. Alternatively, `onReset` can
+ *   fire once at any point. No events follow `onReset` or our own `stream.reset()`. Every stream
+ *   finishes in one of these ways, even if the connection is lost.
+ * - `onReset` with REFUSED_STREAM means that the peer didn't process the request, because it was
+ *   rejected, came after the peer's last stream, or was never sent. With any other code, the
+ *   request may have been processed.
+ * - To send, call `stream.sendHeaders(list, end)`, `sendData(bytes, end)`, or `sendTrailers(list)`.
+ *   A client can open a stream with `request(headers, end)` while `canRequest` is true. Encodings
+ *   are cached for frozen header lists.
+ * - Calls that receive identical headers share one header list. You can use its identity as a cache
+ *   key, but never modify it.
+ * - Received data is a view of the chunk passed to `receive`, and is only valid until that buffer
+ *   is reused.
+ * - `control.onOutput` is called once per event loop turn if there's output that `receive` didn't
+ *   cause.
+ * - The `now` argument to `receive` is in milliseconds, and only affects rate limits.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -234,7 +240,8 @@ export class Connection {
    */
   request(headers: HeaderList, end = false): Stream {
     if (this.role !== 'client') throw new Error('a server makes no requests');
-    if (this.isEnding) throw new HoldfastError('closed', 'this connection takes no more requests');
+    if (this.isEnding)
+      throw new HoldfastError('closed', 'this connection no longer accepts requests');
     if (!this.canRequest) {
       throw new HoldfastError('resource-exhausted', 'the peer allows no more open streams now');
     }

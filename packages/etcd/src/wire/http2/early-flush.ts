@@ -1,10 +1,10 @@
 /**
- * Decides when a client should write its requests before the end of the event-loop turn.
+ * Decides when a client should flush its requests before the end of the event loop turn.
  *
- * Usually all requests of a turn are written together at its end. But a peer that has answered all earlier requests is
- * idle until then. It answers a whole batch, the client then sends the next batch, and the two sides never work at the
- * same time. Writing the first half of the requests early breaks this pattern: from then on each side works on one half
- * while the other side works on the other.
+ * Normally, all requests are written together at the end of the turn. But a peer that has already
+ * responded to every earlier request sits idle until then, so the two sides alternate whole batches
+ * and never work at the same time. Flushing the first half of the requests early breaks that
+ * pattern. From then on, each side works on one half while the other side handles the rest.
  */
 
 /** Fewer requests do not justify a separate write, or a separate commit on the server. */

@@ -1,4 +1,6 @@
-/** The error codes of RFC 9113, section 7, and `Fault`, which describes a protocol violation. */
+/**
+ * Defines the error codes from RFC 9113, section 7, and the `Fault` type for protocol violations.
+ */
 
 export const NO_ERROR = 0x0;
 export const PROTOCOL_ERROR = 0x1;

@@ -1,6 +1,6 @@
 /**
- * Rate limits for frames that are cheap to send and expensive to handle. Each method counts one
- * such frame, and returns a fault if the peer exceeds its limit. The connection is then closed.
+ * Rate limits for frames that are cheap to send but expensive to handle. Each method counts one
+ * frame and returns a fault if the peer is over its limit, which closes the connection.
  */
 
 import { TokenBucket } from '../../base/token-bucket.ts';

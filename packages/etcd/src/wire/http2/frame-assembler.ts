@@ -1,6 +1,6 @@
 /**
- * Splits the received bytes into frames. A frame within one chunk is passed on in place. Only a
- * frame that spans several chunks is copied, once, into a buffer of its size.
+ * Splits incoming bytes into frames. A frame that fits within one chunk is passed along without
+ * copying. A frame that spans several chunks is copied once, into a buffer of exactly its size.
  */
 import { type Bytes, EMPTY } from 'holdfast/internal';
 import { FRAME_HEADER_BYTES, PREFACE } from './frame.ts';

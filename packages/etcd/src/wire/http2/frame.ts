@@ -1,4 +1,4 @@
-/** The constants of HTTP/2 frames (RFC 9113, section 6), and their header. */
+/** HTTP/2 frame constants (RFC 9113, section 6) and the frame header format. */
 import { type Bytes, utf8 } from 'holdfast/internal';
 
 export const DATA = 0x0;

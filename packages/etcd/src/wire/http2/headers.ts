@@ -1,8 +1,9 @@
 /**
- * Validates header lists by the rules of RFC 9113, section 8.
+ * Validates header lists according to RFC 9113, section 8. Handlers only receive lists that pass
+ * these checks.
  *
- * Names and values have one character per byte. Handlers receive only lists that have passed these
- * checks. Calls with equal headers share one list, so lists are frozen.
+ * Names and values are strings with one character per byte. Lists are frozen because calls with
+ * identical headers share them.
  */
 
 export type Header = readonly [name: string, value: string];

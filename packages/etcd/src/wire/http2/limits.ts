@@ -1,6 +1,6 @@
 /**
- * The limits for a peer. A peer that exceeds one loses its connection, or only the stream where the
- * comment says so.
+ * The limits that we enforce on a peer. Exceeding a limit closes the connection, unless the limit's
+ * comment says that it only affects the stream.
  */
 
 import type { Rate } from '../../base/token-bucket.ts';

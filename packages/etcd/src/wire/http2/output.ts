@@ -1,8 +1,8 @@
 /**
- * The output of a connection: a growing buffer that is taken as a whole once per event-loop turn.
+ * A connection's output buffer, which grows as needed and is drained once per event loop turn.
  *
- * The buffers come from a pool that connections share. So an idle connection has no buffer, and a
- * busy one writes into memory that is already in the processor's cache.
+ * Buffers come from a shared pool, so an idle connection doesn't hold one, and a busy connection
+ * writes to memory that's already in the CPU cache.
  */
 import { type Bytes, EMPTY } from 'holdfast/internal';
 
@@ -18,7 +18,7 @@ export class BufferPool {
     return this.#spare.pop() ?? new Uint8Array(FIRST_BYTES);
   }
 
-  /** The caller must not use the buffer afterwards. */
+  /** The caller must not use the buffer afterward. */
   release(buffer: Bytes): void {
     if (buffer.length > KEPT_BYTES_MAX || buffer.length < FIRST_BYTES) return;
     if (this.#spare.length < KEPT_MAX) this.#spare.push(buffer);

@@ -1,4 +1,4 @@
-/** The receive window of a connection. */
+/** A connection's flow control window for incoming data. */
 import { INITIAL_SETTINGS } from './settings.ts';
 
 /** How much the peer may still send on the connection. WINDOW_UPDATE frames are sent in batches. */

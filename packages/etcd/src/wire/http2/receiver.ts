@@ -1,8 +1,8 @@
 /**
- * The receiving half of a connection. Processes frames, and resets a stream or closes the
- * connection for a protocol violation.
+ * The receiving half of a connection. Processes frames, and responds to a protocol violation by
+ * resetting the stream or closing the connection.
  *
- * The methods for frames return the fault for which the connection must be closed, or undefined.
+ * Each frame handler returns a fault if the connection has to be closed, and undefined otherwise.
  */
 import { type Bytes, getUint32, text } from 'holdfast/internal';
 import { BlockAssembler } from './block-assembler.ts';

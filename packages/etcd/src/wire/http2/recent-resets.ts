@@ -1,4 +1,7 @@
-/** Remembers the streams that we have reset, so that late frames for them are no error. */
+/**
+ * Tracks the streams that we recently reset, so that frames still in flight for them aren't treated
+ * as errors.
+ */
 
 /** The limit is small, because an idle connection keeps these ids in memory. */
 const IDS_MAX = 128;

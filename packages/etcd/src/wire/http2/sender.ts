@@ -1,10 +1,10 @@
 /**
- * The sending half of a connection: writes frames into the output buffer, compresses headers, and
- * applies flow control to data.
+ * The sending half of a connection. Writes frames to the output buffer, compresses headers, and
+ * applies flow control.
  *
- * Data that cannot be sent yet waits in its stream, not in the output buffer. So a reset can still
- * drop it, and a slow peer does not make the buffer grow. Waiting streams take turns and send one
- * frame each.
+ * Data that can't be sent yet stays in its stream instead of the output buffer. That way, a reset
+ * can still drop it, and a slow peer doesn't make the buffer grow. Waiting streams take turns
+ * sending one frame each.
  */
 import { type Bytes, EMPTY, putUint32 } from 'holdfast/internal';
 import {

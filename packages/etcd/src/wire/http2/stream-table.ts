@@ -1,10 +1,10 @@
 /**
- * The open streams of a connection, by id.
+ * A connection's open streams, indexed by ID.
  *
- * This is not a Map, because a Map under heavy churn rebuilds its table again and again and keeps
- * dead entries alive (see `base/collections/unordered-set.ts`). Stream ids only increase, so an array is always
- * sorted and allows a binary search. A closed stream leaves a gap. The array is compacted when it
- * has more gaps than streams.
+ * We avoid a Map because under heavy churn, it keeps rebuilding its table and holds on to dead
+ * entries (see `base/unordered-set.ts`). Stream IDs only increase, so an array stays sorted and
+ * supports binary search. Closing a stream leaves a gap, and we compact the array once it has more
+ * gaps than streams.
  */
 import type { Stream } from './stream.ts';
 

@@ -1,8 +1,8 @@
 /**
- * One HTTP/2 stream: its state, its flow control, and its methods for sending.
+ * An HTTP/2 stream, with its state, flow control, and send methods.
  *
- * The states are those of RFC 9113, section 5.1, without the reserved ones, because server push is
- * not supported. An idle stream has no object.
+ * The states follow RFC 9113, section 5.1. We omit the reserved states because we don't support
+ * server push, and we don't create objects for idle streams.
  */
 import type { Bytes } from 'holdfast/internal';
 import type { Connection } from './connection.ts';
@@ -92,9 +92,9 @@ export class Stream {
   }
 
   /**
-   * All `send` methods return false and do nothing if the stream may not send any more. This is no
-   * error, because a reset may arrive at any time. Invalid headers throw `invalid-argument`. The
-   * encoding of a frozen list is cached.
+   * All `send` methods do nothing and return false if the stream can no longer send. That isn't an
+   * error, because a reset can arrive at any time. Throws `invalid-argument` if the headers are
+   * invalid. Encodings are cached for frozen lists.
    */
   sendHeaders(headers: HeaderList, end = false): boolean {
     return this.#owner.sendHeaders(this, headers, end);

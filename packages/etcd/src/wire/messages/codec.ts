@@ -1,7 +1,7 @@
 /**
- * Encodes and decodes protobuf messages. Malformed input throws a HoldfastError `invalid-argument`.
+ * Encodes and decodes protobuf messages. Throws `invalid-argument` if the input is malformed.
  *
- *   const bytes = encode(PutRequest, { key, value });      // never overwritten afterwards
+ *   const bytes = encode(PutRequest, { key, value });      // never overwritten afterward
  *   const put = decode(PutRequest, bytes);                 // every field is set
  */
 import type { Bytes } from 'holdfast/internal';

@@ -111,7 +111,7 @@ test('a compare reads only the field that its target names, and a missing field 
   ]);
 });
 
-test('refuses invalid requests with the errors of etcd', () => {
+test("rejects invalid requests with etcd's errors", () => {
   const txn = (request: Parameters<typeof WireTxn.write>[1]) => () =>
     txnToModel(decode(WireTxn, encode(WireTxn, request)));
   expect(code(txn({ success: [{}] }))).toBe('key-not-found');
@@ -130,7 +130,7 @@ test('the sort order defaults to NONE, or to ASCEND if a sort target is set', ()
   expect(rangeToWire({ key, sortTarget: 'mod' })).toMatchObject({ sortOrder: 1, sortTarget: 3 });
 });
 
-test('the headers in a transaction result are those of etcd', () => {
+test("the headers in a transaction result match etcd's", () => {
   const kv: KeyValue = {
     key,
     value: end,

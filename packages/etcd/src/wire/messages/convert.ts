@@ -1,9 +1,9 @@
 /**
- * Converts between wire messages and the types of `model/`. The server decodes requests and encodes
- * results with it, the client of etcd the other way round.
+ * Converts between wire messages and the types in `model/`. The server uses it to decode requests
+ * and encode results, and the etcd client does the reverse.
  *
  * `…ToModel` converts a decoded message, and `…ToWire` returns the input for `encode`. Invalid
- * requests throw a HoldfastError; stores check their own limits. Ranges are not normalised, so that
+ * requests throw a HoldfastError, but stores enforce their own limits. Ranges aren't normalized, so
  * authorization checks exactly what the caller sent.
  */
 
@@ -307,8 +307,9 @@ function compareToWire(compare: Compare): WireCompareInit {
 }
 
 /**
- * The headers inside the response are those of etcd. An operation's header has only a revision. Operations before the
- * first change report the old revision, and all others the new revision. The header of a nested transaction is empty.
+ * The headers inside the response match etcd's. An operation's header only contains a revision: the
+ * old one for operations before the first change, and the new one for the rest. A nested
+ * transaction has an empty header.
  */
 export function txnResultToWire(result: TxnResult, identity: Identity): WireTxnResponseInit {
   const { revision } = result.header;

@@ -1,6 +1,6 @@
 /**
- * Descriptors of protobuf messages and gRPC methods, for the JSON mapping and for code that
- * iterates over fields. The generated code in `gen/` creates them.
+ * Descriptors for protobuf messages and gRPC methods. The generated code in `gen/` creates them for
+ * the JSON mapping and other code that iterates over fields.
  */
 import type { Reader } from './reader.ts';
 import type { Writer } from './writer.ts';

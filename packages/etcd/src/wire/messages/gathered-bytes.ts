@@ -1,7 +1,7 @@
 /**
- * Collects the pieces of an incomplete message. Uses about as much memory as has been received, for
- * any size of pieces. Short-lived buffers cause garbage collections, so each piece is copied at
- * most once before the message is complete, and long pieces can be kept without a copy.
+ * Collects the pieces of an incomplete message. Memory use stays close to the number of bytes
+ * received, regardless of piece size. To reduce garbage collection, each piece is copied at most
+ * once before the message is complete, and large pieces can be kept without copying.
  */
 import { type Bytes, concatBytes } from 'holdfast/internal';
 
@@ -44,7 +44,7 @@ export class GatheredBytes {
     this.length += count;
   }
 
-  /** Keeps a long piece without copying it. The piece must not change afterwards. */
+  /** Keeps a large piece without copying it. The piece must not change afterward. */
   keep(piece: Bytes): void {
     if (piece.length < KEPT_BYTES_MIN) {
       this.add(piece);

@@ -1,8 +1,9 @@
 /**
- * A JSON parser for untrusted input, and `JsonObjectSplitter`, which splits a stream into its objects.
+ * A JSON parser for untrusted input, plus `JsonObjectSplitter`, which splits a stream into objects.
  *
- * `JSON.parse` is not suitable: it rounds 64-bit numbers, can create objects with a key
- * `__proto__`, and does not limit the depth. Here numbers keep their text, and objects are Maps.
+ * We can't use `JSON.parse` because it rounds 64-bit numbers, can create objects with a `__proto__`
+ * key, and doesn't limit nesting depth. This parser keeps each number's original text and returns
+ * objects as Maps.
  */
 
 import { HoldfastError } from 'holdfast';

@@ -1,10 +1,12 @@
 /**
- * The JSON mapping of messages, compatible with etcd's gateway.
+ * Converts messages to and from JSON in the same format as etcd's gateway.
  *
- * Output: field names of the `.proto` files, base64 for bytes, strings for 64-bit numbers, names
- * for enums. Zero values are left out. Input may also use lowerCamelCase names, both base64
- * alphabets with or without padding, numbers for 64-bit values and enums, and `null` for an absent
- * field. Unknown fields are ignored. Malformed input throws `invalid-argument`.
+ * Output uses the field names from the `.proto` files, base64 for bytes, strings for 64-bit
+ * numbers, and names for enums. Zero values are omitted.
+ *
+ * Input can also use lowerCamelCase names, either base64 alphabet with or without padding, numbers
+ * for 64-bit values and enums, and `null` for a missing field. Unknown fields are ignored, and
+ * malformed input throws `invalid-argument`.
  */
 
 import type { HoldfastError } from 'holdfast';
@@ -263,7 +265,7 @@ export function errorJson(status: RpcStatus): string {
   return JSON.stringify({ error: message, code, message });
 }
 
-/** The last line of a streaming response that failed after it had begun. */
+/** The last line of a streaming response that failed partway through. */
 export function streamErrorJson(status: RpcStatus, httpStatus: string): string {
   const { code, message } = status;
   return `${JSON.stringify({

@@ -1,9 +1,9 @@
 /**
- * The table of all gRPC methods. Servers and clients identify methods by it, and tests of the
- * access rules iterate over it, so that every method is covered.
+ * The table of all gRPC methods. Servers and clients use it to look up methods, and the access
+ * control tests iterate over it so that they cover every method.
  *
  *   METHODS                         all methods, in the order of the .proto files
- *   METHOD_BY_JSON_PATH.get(path)   by path of the JSON gateway, `/v3/kv/range`
+ *   METHOD_BY_JSON_PATH.get(path)   by JSON gateway path, such as `/v3/kv/range`
  *   KVService.Range …               one method with its exact types
  */
 import type { Method } from './descriptor.ts';

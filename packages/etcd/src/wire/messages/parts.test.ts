@@ -68,7 +68,7 @@ test.each(MESSAGES)(
   },
 );
 
-test('encodeShort encodes a short message, also after a long one', () => {
+test('encodeShort encodes a short message, even after a long one', () => {
   const message = range(3);
   expect(encodeShort(RangeResponse, range(30_000))).toBeUndefined();
   expect(encodeShort(RangeResponse, message)).toEqual(encodeFramed(RangeResponse, message));

@@ -1,9 +1,9 @@
 /**
- * Encodes a long message in parts, so that a long list does not block the event loop.
+ * Encodes a large message in parts, so that a long list doesn't block the event loop.
  *
- * The concatenated parts are the encoded message, because protobuf joins repeated occurrences of a
- * list field. Each step of a generator does a little work, and the caller may yield to the event
- * loop between steps.
+ * Concatenating the parts produces the encoded message, because protobuf merges multiple
+ * occurrences of a repeated field. Each generator step does a small amount of work, and the caller
+ * can yield to the event loop between steps.
  */
 import type { Bytes } from 'holdfast/internal';
 import { encode, encodedLength } from './codec.ts';

@@ -1,10 +1,10 @@
 /**
- * Reads protobuf's wire format. Malformed input throws a HoldfastError `invalid-argument`. Never
- * reads beyond `end`, and limits the depth of nesting.
+ * Reads the protobuf wire format. It never reads past `end`, limits nesting depth, and throws
+ * `invalid-argument` if the input is malformed.
  *
- * A 64-bit field is either a number or a bigint. Numbers beyond 2^53 are clamped to the nearest
- * safe integer. Real revisions, counts and times are far below, so comparisons and limits give the
- * same result for the clamped value.
+ * A 64-bit field is read as either a number or a bigint. Numbers beyond 2^53 are clamped to the
+ * nearest safe integer. Real revisions, counts, and times are far smaller, so clamping doesn't
+ * affect comparisons or limits.
  */
 
 import { HoldfastError } from 'holdfast';

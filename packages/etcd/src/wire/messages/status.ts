@@ -1,8 +1,8 @@
 /**
- * Maps gRPC status codes and etcd's error texts to the codes of `model/errors.ts`, and back.
+ * Maps gRPC status codes and etcd's error messages to and from the codes in `model/errors.ts`.
  *
- * Clients of etcd recognise an error by its text, so the texts are the same byte for byte. The
- * status codes are those of etcd 3.4 and 3.5.
+ * etcd clients recognize errors by their message, so ours have to match byte for byte. The status
+ * codes match etcd 3.4 and 3.5.
  *
  *   server: statusOf(error) → { code, message }
  *   client: errorOf({ code, message }, 'read' | 'write') → HoldfastError, with its outcome
@@ -40,9 +40,9 @@ interface StatusLine extends RpcStatus {
 }
 
 /**
- * The errors of etcd, except for operations that neither our client nor our server supports. The keys are our own
- * names. Each row has the gRPC code, the text without the prefix `etcdserver: `, our error code, and `true` if a write
- * may still have been executed.
+ * etcd's errors, except for operations that neither our client nor our server supports. The keys
+ * are our own names. Each row lists the gRPC code, the message without its `etcdserver: ` prefix,
+ * our error code, and `true` if a write may have been executed anyway.
  */
 const TABLE = {
   // INVALID_ARGUMENT
@@ -245,7 +245,7 @@ const BY_CODE: readonly (readonly [ErrorCode, unknownOutcome: boolean])[] = [
 /** The statuses of errors that were created from a status. */
 const OWN_STATUS = new WeakMap<Error, RpcStatus>();
 
-/** An error from the table of etcd's errors, to be thrown by a service. */
+/** Creates one of etcd's standard errors for a service to throw. */
 export function rpcError(name: StatusName): HoldfastError {
   const entry: StatusLine = STATUS[name];
   const outcome = entry.unknownOutcome ? 'unknown' : 'rejected';
@@ -299,7 +299,7 @@ export function errorOf(status: RpcStatus, effect: CallEffect): HoldfastError {
     : (BY_CODE[status.code] ?? (['internal', true] as const));
   const outcome: Outcome = open && effect === 'write' ? 'unknown' : 'rejected';
   const message =
-    status.message === '' ? `the server answered with code ${status.code}` : status.message;
+    status.message === '' ? `The server responded with gRPC code ${status.code}.` : status.message;
   const error = new HoldfastError(code, message, { outcome });
   OWN_STATUS.set(error, { code: status.code, message: status.message });
   return error;
@@ -314,7 +314,7 @@ export function attachedStatus(error: unknown): RpcStatus | undefined {
 export function watchCancelError(reason: string): HoldfastError {
   const prefixed = reason.startsWith('etcdserver: ') ? reason : `etcdserver: ${reason}`;
   const known = BY_TEXT.get(prefixed) ?? BY_TEXT.get(reason);
-  return new HoldfastError(known?.error ?? 'unavailable', reason || 'the watch was cancelled');
+  return new HoldfastError(known?.error ?? 'unavailable', reason || 'The watch was canceled.');
 }
 
 const HTTP: readonly number[] = [

@@ -1,8 +1,8 @@
 /**
- * Writes protobuf's wire format backwards, from the end to the front. The length of a nested
- * message is then known when its prefix is written, so one pass is enough.
+ * Writes the protobuf wire format back to front. That way, we already know a nested message's
+ * length when we write its prefix, so one pass is enough.
  *
- * Finished messages are views of a shared buffer. Their bytes are never overwritten.
+ * Finished messages are views into a shared buffer, and their bytes are never overwritten.
  */
 
 import type { HoldfastError } from 'holdfast';

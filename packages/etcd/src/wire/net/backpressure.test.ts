@@ -1,4 +1,4 @@
-/** Backpressure for a client that sends many requests and reads no answers. */
+/** Tests backpressure when a client sends many requests without reading the responses. */
 import { once } from 'node:events';
 import {
   type ClientHttp2Session,

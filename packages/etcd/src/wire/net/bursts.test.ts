@@ -1,4 +1,4 @@
-/** A burst of connections or streams does not block the event loop. */
+/** Tests that a burst of connections or streams doesn't block the event loop. */
 import { connect as connectHttp2 } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { afterEach, expect, test } from 'vitest';

@@ -1,4 +1,4 @@
-/** Expires the deadlines of all calls of a server or client with a single timer. */
+/** Enforces all of a server's or client's call deadlines with a single timer. */
 import type { Clock } from 'holdfast';
 import { Deadlines, type Expiring } from '../grpc/deadlines.ts';
 

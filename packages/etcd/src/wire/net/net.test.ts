@@ -339,7 +339,7 @@ describe('the server driver', () => {
     await server.close();
   });
 
-  it('takes no connection from another listener while it drains', async () => {
+  it("doesn't accept connections from another listener while it drains", async () => {
     const { server } = await echoServer(undo);
     const session = await client(undo, { port: server.port });
     const open = openStream(session);
@@ -580,7 +580,7 @@ describe('the client driver', () => {
     await call(session, pattern(1), REQUEST);
   });
 
-  it('fails every call when the connection is lost, also when the handler of one throws', async () => {
+  it("fails every call when the connection is lost, even if one call's handler throws", async () => {
     const faults: unknown[] = [];
     const port = await rawServer((socket) => {
       socket.write(SETTINGS);

@@ -1,11 +1,11 @@
 /**
  * Moves bytes between a socket and an HTTP/2 `Connection`.
  *
- * Output is written in batches: once after each read, or once at the end of the event-loop turn. While the
- * socket is blocked, output stays in the connection. When too much of it accumulates, the driver
- * also stops reading, so that the peer cannot request more than it reads.
+ * Output is written in batches, either after each read or at the end of the event loop turn. While
+ * the socket is blocked, output stays in the connection. If too much builds up, the driver also
+ * stops reading, so the peer can't keep requesting data that it isn't consuming.
  *
- * A server's connections process their input in turns; see `Scheduler`.
+ * On a server, connections take turns processing their input. See `Scheduler`.
  */
 import type { Socket } from 'node:net';
 import type { Clock } from 'holdfast';

@@ -103,6 +103,6 @@ describe.skipIf(!locate('openssl'))('a TLS handshake (openssl makes the certific
     const length = 10 * HANDSHAKE_BYTES_MAX;
     expect(await post(length, made.cert)).toBe(`received ${length}`);
     expect(await post(length, made.cert.repeat(40))).toBe('');
-    expect(await refused.promise).toBe('the certificates of the client are too long');
+    expect(await refused.promise).toBe("The client's certificate chain is too long.");
   });
 });

@@ -1,4 +1,7 @@
-/** Waiting calls are freed when they end, and they do not all begin in one turn of the event loop. */
+/**
+ * Tests that waiting calls are freed when they finish, and that they don't all start in the same
+ * event loop turn.
+ */
 import { connect, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -87,7 +90,7 @@ test('requests that a few bytes complete begin in many turns of the event loop',
   }
 });
 
-test('an answer that waits for flow control keeps no larger buffer in memory', async () => {
+test("a response waiting for flow control doesn't keep a larger buffer in memory", async () => {
   const grpc = new GrpcServer();
   const sent: WeakRef<object>[] = [];
   grpc.unary(KVService.Range, (_request, { stream }) => {

@@ -40,5 +40,5 @@ export async function startServer(
 export async function startWitnesses(app: Application, setup: string): Promise<void> {
   await app.run('setup', `${setup} --port ${await freePortRange(4)}`, { isQuiet: true });
   const { witnesses } = JSON.parse(app.read('package.json')).scripts;
-  await app.start('witnesses', witnesses, { isQuiet: true }).printed(/w4 listens/);
+  await app.start('witnesses', witnesses, { isQuiet: true }).printed(/w4 is listening/);
 }

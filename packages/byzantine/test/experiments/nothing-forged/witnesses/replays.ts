@@ -19,9 +19,9 @@ const MESSAGES_PER_BURST = 30;
 /** The checks that the random messages must reach, and the answers by which they show. */
 const CHECKS = {
   'witness: a harmless repetition': /^witness 200/,
-  "witness: the holder's signature": /^witness 403 the key of the holder/,
-  "witness: the grant's signature": /^witness 403 the key of the grant/,
-  'witness: released': /^witness 409 this grant was released/,
+  "witness: the holder's signature": /^witness 403 The request wasn't signed with the holder's key/,
+  "witness: the grant's signature": /^witness 403 The request wasn't signed with the grant's key/,
+  'witness: released': /^witness 409 This grant was released/,
   'witness: held by another': /^witness 409 \w+ has the lock/,
   'witness: token too low': /^witness (409 .* not above|400 .* too old)/,
   'HTTP guard: signature': /^guard 403 .*has not signed/,

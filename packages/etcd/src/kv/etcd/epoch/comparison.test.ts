@@ -1,4 +1,4 @@
-/** Guarded transactions on a store in memory, which has the data model and the limits of etcd. */
+/** Tests epoch-checked transactions on an in-memory store with etcd's data model and limits. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { openMemoryKv } from '../../memory/kv.ts';

@@ -1,13 +1,14 @@
 /**
- * Makes transactions fail if the epoch number was raised.
+ * Makes a transaction fail if the epoch number was raised.
  *
- * etcd has no epoch number, so it is stored under a key (`model/own-keys.ts`). Transactions that attach a lease,
- * as all grants do, also compare that key. If the transaction fails, the reason may be a comparison of the
- * caller or that of the epoch number. So the failure branch compares that number again:
+ * etcd doesn't have an epoch number, so we store one in a key (see `model/own-keys.ts`). Any
+ * transaction that attaches a lease, which includes every grant, also compares that key. A failure
+ * could then come from either the caller's comparisons or the epoch check, so the failure branch
+ * checks the epoch again to tell them apart:
  *
- *   if    the caller's comparisons, and the epoch number
+ *   if    the caller's comparisons pass and the epoch number matches
  *   then  the caller's success branch
- *   else  if the epoch number: the caller's failure branch; if not: read it, to try again
+ *   else  if the epoch number matches, the caller's failure branch; otherwise read it for a retry
  */
 
 import { EPOCH_KEY } from '../../model/own-keys.ts';
@@ -62,7 +63,7 @@ function guardFlat(
     unwrap: (answer) => {
       if (answer.succeeded) return answer;
       const inner = answer.results[0];
-      if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
+      if (inner?.type !== 'txn') throw new Error('expected the result of a nested transaction');
       if (!inner.succeeded) return { raisedEpoch: epochIn(inner.results[0]) };
       return { header: answer.header, succeeded: false, results: inner.results };
     },
@@ -78,7 +79,7 @@ function guardNested(request: TxnRequest, epochNumber: Compare): GuardedTxn {
     },
     unwrap: ({ header, succeeded, results: [inner] }) => {
       if (!succeeded) return { raisedEpoch: epochIn(inner) };
-      if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
+      if (inner?.type !== 'txn') throw new Error('expected the result of a nested transaction');
       return { header, succeeded: inner.succeeded, results: inner.results };
     },
   };

@@ -20,7 +20,7 @@ it('an answer to a request from before the accepted restore does not refuse the 
   expect(epoch.confirm(headerAt(3), second)).toEqual({ revision: 3, epochNumber: 1 });
   expect(epoch.regressed).toBeUndefined();
   expect(() => epoch.confirm(headerAt(2), epoch.begin())).toThrow(
-    'its revision is 2, and was 3 before',
+    'its revision dropped from 3 to 2',
   );
 });
 
@@ -29,18 +29,18 @@ it('after another cluster has answered, the known one is accepted only if it has
   const confirm = (revision: number, clusterId?: bigint) =>
     epoch.confirm(headerAt(revision, clusterId), epoch.begin());
   confirm(8);
-  expect(() => confirm(20, 2n)).toThrow('another cluster answers at this address');
+  expect(() => confirm(20, 2n)).toThrow('A different cluster is responding at this address');
   expect(epoch.regressed).toBeDefined();
   expect(confirm(8).revision).toBe(8);
   expect(epoch.regressed).toBeUndefined();
 
-  expect(() => confirm(20, 2n)).toThrow('another cluster');
+  expect(() => confirm(20, 2n)).toThrow('A different cluster');
   expect(() => confirm(7)).toThrow('restored from older data');
   expect(() => confirm(20, 2n)).toThrow('restored from older data');
   expect(() => confirm(30)).toThrow('restored from older data');
 });
 
-it('the epoch number of a restored server is the one that it needs, also if a renewal shows it first', () => {
+it('a restored server has the epoch number it needs, even if a renewal reports it first', () => {
   const epoch = new Epoch(true);
   const inEpoch = (epochNumber: number, revision: number) => ({
     ...headerAt(revision),
@@ -60,7 +60,7 @@ it('a server that lacks the present epoch number is refused only while it answer
   const confirm = (epochNumber: number, revision: number) =>
     epoch.confirm({ ...headerAt(revision), raftTerm: epochNumber * 2 ** 32 }, epoch.begin());
   confirm(1, 100);
-  expect(() => confirm(0, 120)).toThrow('a server with an older epoch answers');
+  expect(() => confirm(0, 120)).toThrow('A server with an older epoch is responding');
   expect(epoch.regressed).toBeDefined();
   expect(confirm(1, 101).revision).toBe(101);
   expect(epoch.regressed).toBeUndefined();

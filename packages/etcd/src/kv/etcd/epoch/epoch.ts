@@ -1,13 +1,14 @@
 /**
- * Detects that the cluster was restored from a backup.
+ * Detects when the cluster has been restored from a backup.
  *
- * A restored etcd has lower revisions and would grant the same tokens again. It is detected by another
- * cluster id, or by a linearizable answer with a lower revision than one that was seen before the request was
- * sent. Then all calls fail until this client or another one raises the epoch number. See `comparison.ts` for how the
- * epoch number is stored.
+ * A restored etcd has lower revisions, so it would issue the same fencing tokens again. We look for
+ * two signs: a different cluster ID, or a linearizable response with a lower revision than we had
+ * seen before sending the request. After either one, all calls fail until some client raises the
+ * epoch number. See `comparison.ts` for how that number is stored.
  *
- * Another cluster id can also mean that a wrong server was started at the address. So calls also continue
- * when the cluster with the known id answers again, unless its own revision has decreased.
+ * A different cluster ID can also mean that the wrong server was started at this address. For that
+ * reason, calls also resume when the original cluster responds again, as long as its revision
+ * hasn't gone backward.
  */
 
 import { HoldfastError, type Token } from 'holdfast';
@@ -89,22 +90,25 @@ export class Epoch {
   /** Converts and checks the header of a linearizable answer to a request that was sent at `start`. */
   confirm(header: ResponseHeader | undefined, start: RequestStart): Header {
     const own = this.header(header);
-    // A new epoch was accepted meanwhile. `start` or this answer belongs to the old one, so the checks are skipped.
+    // We accepted a new epoch while this request was in flight. Skip the checks, because either
+    // `start` or this response belongs to the old epoch.
     if (start.accepted !== this.#accepted) return own;
     const clusterId = header?.clusterId ?? 0n;
     this.#clusterId ??= clusterId;
     if (clusterId !== this.#clusterId) {
       this.#replaced = this.#regressedError(
-        'another cluster answers at this address. Was the server started in another folder? ' +
+        'A different cluster is responding at this address. Check whether the server was started in the wrong directory. ' +
           'If the cluster was restored from a backup,',
       );
     } else if (this.serverSendsEpoch && own.epochNumber < start.epochNumber) {
       this.#replaced = this.#regressedError(
-        'a server with an older epoch answers at this address. If the store was restored,',
+        'A server with an older epoch is responding at this address. If the store was restored from a backup,',
       );
     } else if (own.revision < start.seen) {
-      const how = `its revision is ${own.revision}, and was ${start.seen} before`;
-      this.#regressed = this.#regressedError(`the cluster was restored from older data (${how}):`);
+      const how = `its revision dropped from ${start.seen} to ${own.revision}`;
+      this.#regressed = this.#regressedError(
+        `The cluster was restored from older data (${how}). To continue,`,
+      );
     } else {
       this.#replaced = undefined;
     }
@@ -168,7 +172,7 @@ export class Epoch {
   }
 
   #regressedError(what: string): HoldfastError {
-    const message = `${what} run holdfast store advance --above ${this.#highestToken}`;
+    const message = `${what} run "holdfast store advance --above ${this.#highestToken}".`;
     return new HoldfastError('epoch-regressed', message);
   }
 }

@@ -1,4 +1,4 @@
-/** The epoch number on a real etcd: how it rises, and how a restored cluster is detected. */
+/** Tests raising the epoch number and detecting a restored cluster on real etcd. */
 
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -52,7 +52,7 @@ async function grant(kv: Kv, lease: bigint): Promise<Token> {
 }
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
-  it('tokens only rise while many raise the epoch number and others are granted', async () => {
+  it('tokens keep increasing while many clients raise the epoch number and others acquire locks', async () => {
     const { port } = await server();
     const stores = await Promise.all([1, 2, 3, 4].map(() => kvAt(port)));
     const { id } = await stores[0]!.grantLease({ ttlMs: 60_000 });
@@ -92,7 +92,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     await kv.raiseEpoch(1);
     const claim = await b!.unique('invoice').claim('b');
-    // A lock of another etcd client, which stores no epoch number.
+    // Simulate a lock from another etcd client, which doesn't store an epoch number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.acquire('orders');
     expect((await idle[0]!.backend.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
@@ -142,7 +142,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
 
-  it('after a restore the epoch number rises above the restored one, and all clients read again', async () => {
+  it('after a restore, the epoch number moves above the restored one and all clients read again', async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
     await (await kvAt(etcd.port)).raiseEpoch(1);
@@ -174,7 +174,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     for (const iterator of events) {
       await expect(iterator.next()).rejects.toMatchObject({ code: 'compacted' });
     }
-    // The other clients accept the epoch, too, without a call of their own.
+    // The other clients also accept the new epoch without having to raise it themselves.
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
   });
 
@@ -250,7 +250,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect((await client.acquire('a', { waitTimeout: '20s' })).session.epoch).toBe('1');
   });
 
-  it('an epoch number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
+  it('raising the epoch number while a candidate waits ends the term, and later terms have higher tokens', async () => {
     const { port } = await server();
     const [a, b] = await Promise.all(
       ['a', 'b'].map((holder) => clientAt(port, { holder, ttl: '3s' })),
@@ -299,7 +299,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     proxy.cut();
     const failure = await eventually(() => kv.range({ key: utf8('x') }));
     expect(failure).toMatchObject({ code: 'epoch-regressed' });
-    expect(String(failure)).toContain('another cluster');
+    expect(String(failure)).toContain('A different cluster');
     proxy.target = one.port;
     proxy.cut();
     await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'epoch-regressed']);

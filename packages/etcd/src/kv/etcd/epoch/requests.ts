@@ -1,4 +1,7 @@
-/** Reads and raises the epoch number of the cluster, and repeats requests that fail because it was raised. */
+/**
+ * Reads and raises the cluster's epoch number, and retries requests that failed because it was
+ * raised.
+ */
 
 import { type Clock, HoldfastError, type Token } from 'holdfast';
 import { checkRaise, revisionByClock, utf8 } from 'holdfast/internal';
@@ -13,7 +16,7 @@ import type { Channel } from '../channel.ts';
 import { type EpochRaised, epochIn, withEpoch } from './comparison.ts';
 import { decodeEpoch, type Epoch, type StoredEpoch } from './epoch.ts';
 
-/** How often a request is sent again because another client raised the epoch number meanwhile. */
+/** How many times to attempt a request while other clients keep raising the epoch number. */
 const ATTEMPTS = 8;
 
 interface Found {
@@ -50,7 +53,8 @@ export class EpochRequests {
     const { header, stored } = await this.#read(signal);
     const { revision, epochNumber } = headerToModel(header);
     const present = epoch.serverSendsEpoch ? epochNumber : decodeEpoch(stored).epochNumber;
-    // Compares with `start.epochNumber`: another request may have adopted the new epoch meanwhile, but `seen` predates it.
+    // Compare with `start.epochNumber`, because another request may have adopted the new epoch
+    // since `seen` was recorded.
     const isRestored =
       present > start.epochNumber && present >= epoch.epochNumber && revision < start.seen;
     if (epoch.regressed ? present >= epoch.numberWanted : isRestored) {
@@ -94,7 +98,7 @@ export class EpochRequests {
     return this.#raised(header, undefined);
   }
 
-  /** Sends a request that compares the epoch number, and repeats it if that number rose meanwhile. */
+  /** Sends a request that checks the epoch number, and retries if that number has increased. */
   async send<T extends object>(
     request: (epochNumber: Compare) => Promise<T | EpochRaised>,
   ): Promise<T> {
@@ -103,7 +107,10 @@ export class EpochRequests {
       if (!('raisedEpoch' in answer)) return answer;
       this.#adopt(answer.raisedEpoch);
     }
-    throw new HoldfastError('conflict', 'other clients keep raising the epoch number; try again');
+    throw new HoldfastError(
+      'conflict',
+      'The request failed because other clients keep raising the epoch number. Try again.',
+    );
   }
 
   /** Sends a transaction that only reads. The header of the answer has the current epoch number. */
@@ -125,7 +132,7 @@ export class EpochRequests {
   async #read(signal?: AbortSignal): Promise<Found> {
     const options = { effect: 'read', signal } as const;
     if (this.#epoch.serverSendsEpoch) {
-      // Raising the epoch number to 0 changes nothing, and needs no access to any key.
+      // Raising the epoch number to 0 is a no-op that doesn't require access to any key.
       const { header } = await this.#channel.unary(
         ExtensionsService.RaiseEpoch,
         { epochNumber: 0 },
@@ -159,7 +166,10 @@ export class EpochRequests {
       const { revision } = headerToModel(header);
       if (succeeded) return this.#raised(header, { value, modRevision: revision });
     }
-    throw new HoldfastError('conflict', 'other clients keep raising the epoch number; try again');
+    throw new HoldfastError(
+      'conflict',
+      'The request failed because other clients keep raising the epoch number. Try again.',
+    );
   }
 
   #raised(header: ResponseHeader | undefined, kv: StoredEpoch | undefined): Header {

@@ -1,4 +1,4 @@
-/** Finds the oldest readable revision of etcd, which its error for a compacted revision does not name. */
+/** Finds etcd's oldest readable revision, because etcd's compaction error doesn't include it. */
 import type { Clock } from 'holdfast';
 import { backendClosed } from 'holdfast/backend';
 import { deferred } from 'holdfast/internal';

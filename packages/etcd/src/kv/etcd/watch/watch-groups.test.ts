@@ -1,4 +1,4 @@
-/** The streams of watches, on a channel whose server is the test. */
+/** Tests watch streams over a fake channel, with the test acting as the server. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
@@ -49,7 +49,7 @@ function openGroups() {
     for (const watches of groups.all) watches.close();
   });
   const watch = (group?: string) => groups.open({ key: utf8('k') }, group).queue;
-  /** Lets the pause before a new stream pass. */
+  /** Waits out the backoff before a new stream opens. */
   const resume = async (): Promise<void> => {
     clock.advance(1_000);
     await nextTurn();
@@ -88,7 +88,7 @@ test('a watch that a server cancels at its shutdown continues from its position 
   streams[0]!.onMessage({ canceled: true, watchId: 1, compactRevision: 0, cancelReason: '' });
   await resume();
   expect(streams[1]?.sent).toMatchObject([{ createRequest: { startRevision: 5 } }]);
-  // The former stream has no effect any more.
+  // The old stream no longer has any effect.
   streams[0]!.onEnd(new HoldfastError('permission-denied', DENIED));
   expect(moved.hasEnded).toBe(false);
 });
@@ -104,7 +104,7 @@ test('a watch fails if the epoch number has risen while its stream was broken, u
   await expect(placed[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: 'compacted' });
 });
 
-test('128 groups have a stream of their own, and further ones share one', () => {
+test('the first 128 groups get separate streams, and the rest share one', () => {
   const { streams, watch } = openGroups();
   for (let i = 0; i < 128; i++) watch(`group-${i}`);
   expect(streams).toHaveLength(128);

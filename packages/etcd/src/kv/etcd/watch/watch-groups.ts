@@ -1,6 +1,7 @@
 /**
- * Gives each group of a server's clients a watch stream of its own. etcd sends an event once for each watch, and in order
- * within a stream. On a shared stream, thousands of watches of one client would delay the lock handovers of all others.
+ * Gives each of a server's client groups a separate watch stream. etcd sends an event once per
+ * watch, in order within a stream. On a shared stream, one client with thousands of watches would
+ * delay everyone else's lock handoffs.
  */
 import type { WatchRequest } from '../../model/watch/watch.ts';
 import type { EtcdWatch } from './watch.ts';

@@ -1,4 +1,4 @@
-/** One watch of the etcd kv: its position, and whether it is paused because of a slow reader. */
+/** Tracks one etcd watch's position, and whether it's paused for a slow reader. */
 import { HoldfastError } from 'holdfast';
 import type { Interval } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';
@@ -36,7 +36,9 @@ export class EtcdWatch implements WatchProducer {
     this.#next = Math.max(0, request.startRevision ?? 0);
     this.range = watchedInterval(request);
     if ((request.startRevision ?? 0) < 0) {
-      this.queue.fail(new HoldfastError('compacted', 'a watch cannot start before the beginning'));
+      this.queue.fail(
+        new HoldfastError('compacted', "A watch can't start before the first revision."),
+      );
     }
   }
 

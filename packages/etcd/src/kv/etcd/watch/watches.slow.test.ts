@@ -1,4 +1,4 @@
-/** Watches on a real etcd over connections that break, and readers that do not keep up. */
+/** Tests watches on real etcd with broken connections and slow readers. */
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { installed } from '../../../../../../test/support/servers/daemon.ts';
@@ -124,7 +124,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a watch reports progress although etcd ignores requests for progress until the next write', async () => {
-    // Debian's etcd is older than this behaviour, so the requests are dropped here.
+    // Debian's etcd predates this behavior, so we simulate it by dropping the requests.
     const { stream } = Channel.prototype;
     using spy = vi.spyOn(Channel.prototype, 'stream');
     spy.mockImplementation(async function (this: Channel, ...args) {
@@ -146,7 +146,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('requests for progress cause few reads at a time', async ({ skip }) => {
     const kv = await behindProxy();
-    skip(!progressOvertakesEvents((await kv.status()).version), 'this etcd needs no reads');
+    skip(!progressOvertakesEvents((await kv.status()).version), "this etcd doesn't need the reads");
     const watches = Array.from({ length: 200 }, (_, i) => kv.watch({ key: utf8(`p/${i}`) }));
     await Promise.all(watches.map(({ created }) => created));
     const { unary } = Channel.prototype;

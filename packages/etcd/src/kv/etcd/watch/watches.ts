@@ -1,10 +1,10 @@
 /**
- * Runs watches on one stream.
+ * Multiplexes watches over one stream.
  *
- * Each watch knows the next revision that it needs. When the stream ends, a new one is opened, and all
- * watches are created again from there, so that each event arrives exactly once. If the epoch was replaced
- * meanwhile, watches fail with `compacted`, so that their readers read the keys again. The watch of a slow
- * reader is cancelled at the server and created again later.
+ * Each watch tracks the next revision it needs. When the stream closes, we open a new one and
+ * recreate every watch from that revision, so each event arrives exactly once. If the epoch changed
+ * in between, the watches fail with `compacted`, which tells their readers to reread the keys. When
+ * a reader is too slow, we cancel its watch on the server and recreate it later.
  */
 import { type Clock, HoldfastError } from 'holdfast';
 import { backendClosed } from 'holdfast/backend';
@@ -52,7 +52,9 @@ export interface WatchesOptions {
   readonly mayIgnoreProgress: boolean;
 }
 
-/** The pause before the stream is opened again. It doubles with each failure up to the maximum. */
+/**
+ * The initial backoff before reopening the stream. It doubles with each failure, up to the maximum.
+ */
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 1_000;
 /** etcd ignores requests for progress while a watch is behind, so they are repeated. */
@@ -221,7 +223,7 @@ export class Watches {
       compactRevision > 0
         ? new HoldfastError(
             'compacted',
-            `the revision to watch from has been compacted; the oldest readable is ${compactRevision}`,
+            `The watch's start revision has been compacted. The oldest readable revision is ${compactRevision}.`,
             { compactRevision },
           )
         : watchCancelError(cancelReason);
@@ -344,12 +346,13 @@ function waitingForProgress({ byId, creating }: Stream): EtcdWatch[] {
 }
 
 function keyTooLarge(bytes: number): HoldfastError {
-  const message = `the range of the watch has ${bytes} bytes; ${KEY_BYTES_MAX} are allowed: watch a shorter prefix`;
+  const message = `The watch's key range is ${bytes} bytes long, but the limit is ${KEY_BYTES_MAX}. Watch a shorter prefix.`;
   return new HoldfastError('request-too-large', message);
 }
 
 function outdated(): HoldfastError {
-  const message = 'the epoch was replaced, as by a restore, and may lack changes; read anew';
+  const message =
+    'The store started a new epoch, for example after a restore, so changes may be missing. Read the keys again.';
   return new HoldfastError('compacted', message);
 }
 

@@ -1,8 +1,8 @@
 /**
- * The reader's side of a watch: the batches that the reader has not taken, and how the watch ended.
+ * The reader's side of a watch. Holds the unread batches and records why the watch stopped.
  *
- * All queues of a kv share a limited memory. When `offer` refuses a batch, the producer remembers its
- * position instead, and continues there after `onDrained`.
+ * All of a kv's queues share one memory budget. When `offer` rejects a batch, the producer saves
+ * its position and resumes from there after `onDrained`.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -202,7 +202,7 @@ export class WatchQueue implements ListenableWatch {
     this.#error = error;
     if (error) this.#batches.fail(error);
     else this.#batches.end();
-    this.#created?.reject(error ?? new HoldfastError('closed', 'the watch was closed'));
+    this.#created?.reject(error ?? new HoldfastError('closed', 'The watch was closed.'));
     this.#created = undefined;
     this.#removeAbortListener?.();
     this.#producer.onEnd();

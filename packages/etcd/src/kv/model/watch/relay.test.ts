@@ -73,7 +73,7 @@ test('a watch that supports listeners is used directly', () => {
   expect(supportListener(queue)).toBe(queue);
 });
 
-test('a relay takes no batch while its reader is not ready', async () => {
+test("a relay doesn't take a batch until its reader is ready", async () => {
   const inner = createQueue();
   const watch = relayWatch(inner, {});
   inner.push(batch(1));

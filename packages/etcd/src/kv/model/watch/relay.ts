@@ -1,4 +1,4 @@
-/** Watches that pass on the batches of other watches. */
+/** Watches that forward batches from other watches. */
 import { HoldfastError } from 'holdfast';
 import { WatchQueue } from './queue.ts';
 import type { ListenableWatch, Watch, WatchBatch } from './watch.ts';

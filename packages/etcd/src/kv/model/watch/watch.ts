@@ -1,4 +1,7 @@
-/** Watches: events in the order of their revisions. The events of one revision always come together. */
+/**
+ * Watch types. A watch delivers events in revision order, and events from the same revision always
+ * arrive together.
+ */
 import type { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
 import { type Interval, interval, isEmptyInterval, type KeyRange } from '../range.ts';
@@ -34,7 +37,7 @@ export function watchedInterval(request: WatchRequest): Interval {
 /** The reason why no kv creates this watch, if there is one. */
 export function refusalOfWatch(request: WatchRequest): HoldfastError | undefined {
   if (!isEmptyInterval(watchedInterval(request))) return undefined;
-  return invalidArgument('the range to watch is empty');
+  return invalidArgument("Can't watch an empty key range.");
 }
 
 export interface WatchBatch {
@@ -69,7 +72,10 @@ export interface WatchListener {
 
 /** A watch that supports a listener instead of iteration. */
 export interface ListenableWatch extends Watch {
-  /** Whether the watch was closed or has failed. Its listener may not have got the last batches yet. */
+  /**
+   * Whether the watch was closed or failed. Its listener may not have received the final batches
+   * yet.
+   */
   readonly hasEnded: boolean;
   /** Call this once. Several watches may deliver the same batch object. */
   listen(listener: WatchListener): void;

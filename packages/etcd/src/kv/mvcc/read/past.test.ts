@@ -1,4 +1,6 @@
-/** Compares ranges at earlier revisions with a model: a copy of all keys for each revision. */
+/**
+ * Checks range reads at past revisions against a model that keeps a full copy of every revision.
+ */
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { text, utf8 } from '../../../../../holdfast/src/base/bytes.ts';

@@ -1,7 +1,7 @@
 /**
- * Tables as of earlier revisions. A snapshot is rolled back to the revision by undoing the later changes in
- * the log. Then it is read like any other table. The last few tables are kept, so that a client that reads
- * several pages at one revision causes only one rollback.
+ * Reconstructs the table as of a past revision. We roll back a snapshot by undoing the later
+ * changes in the log, and then read it like any other table. The last few tables are cached, so
+ * paging through one revision only takes one rollback.
  */
 
 import type { Clock } from 'holdfast';

@@ -1,4 +1,6 @@
-/** One small request cannot make the store read, and keep in memory, much more than all it holds. */
+/**
+ * Tests that one small request can't make the store read or buffer much more data than it contains.
+ */
 import { describe, expect, it } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { OrderedTable } from '../../../../../holdfast/src/storage/table/ordered-table.ts';
@@ -65,14 +67,14 @@ const TWICE_AND_MORE = [
 
 it.each(TWICE_AND_MORE)('a transaction cannot read %s again and again', (_what, success) => {
   const { table, writer } = store();
-  expect(() => steps(table, { success })).toThrow('read them in parts');
+  expect(() => steps(table, { success })).toThrow('Split the reads');
   expect(steps(table, { success: [ALL, read('small/1'), read('small/', 't')] })).toBeGreaterThan(1);
   const before = contents(table);
   const { revision } = writer.state;
   const changes = [put('new'), put('small/1', 9, 8n), put('small/2'), read('small/3')];
   const removal: Operation = { type: 'delete', key: utf8('small/3'), end: utf8('small/4') };
   expect(() => writer.txn({ success: [...changes, removal, ...success] })).toThrow(
-    'read them in parts',
+    'Split the reads',
   );
   // All changes before the refusal were undone, including leases and log.
   expect(contents(table)).toEqual(before);
@@ -89,7 +91,7 @@ it('a transaction cannot compare a large range by value again and again', () => 
     value,
   });
   const [short, long] = [new Uint8Array(10), new Uint8Array(999_999)].map(compare);
-  expect(() => steps(table, { compare: new Array(4).fill(long) })).toThrow('read them in parts');
+  expect(() => steps(table, { compare: new Array(4).fill(long) })).toThrow('Split the reads');
   expect(steps(table, { compare: new Array(4).fill(short) })).toBeGreaterThan(1);
   expect(writer.txn({ compare: [short!] }, true).succeeded).toBe(true);
   expect(() => writer.txn({ compare: [long!] }, true)).toThrow(TOO_COSTLY);
@@ -143,7 +145,7 @@ describe('a transaction that reads earlier revisions', () => {
   ])('cannot go back again and again: %s', async (_what, operation, writes) => {
     await using kv = await withPastRevisions();
     const many = Array.from({ length: 30 }, (_, i) => at(2 + i, operation));
-    await expect(kv.txn({ success: [...writes, ...many] })).rejects.toThrow('read them in parts');
+    await expect(kv.txn({ success: [...writes, ...many] })).rejects.toThrow('Split the reads');
     const { results } = await kv.txn({ success: [...writes, ...many.slice(0, 3)] });
     expect(results).toHaveLength(writes.length + 3);
   });

@@ -1,6 +1,6 @@
 /**
- * Limits how much one transaction reads. A small request can contain thousands of ranges that all return the
- * same keys, so its answer could fill the memory.
+ * Limits how much data one transaction can read. A small request can contain thousands of ranges
+ * that all return the same keys, so its response could otherwise exhaust memory.
  */
 import { HoldfastError } from 'holdfast';
 import type { KeyValue } from '../../model/transaction.ts';
@@ -30,7 +30,7 @@ export class ReadLimit {
     if (this.#total - this.#largest <= READ_BYTES_MAX) return;
     throw new HoldfastError(
       'too-many-operations',
-      `the transaction reads more than ${READ_BYTES_MAX} bytes beside its largest range; read them in parts`,
+      `The transaction reads more than ${READ_BYTES_MAX} bytes, not counting its largest range. Split the reads across several requests.`,
     );
   }
 }

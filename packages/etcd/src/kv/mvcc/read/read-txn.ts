@@ -1,4 +1,4 @@
-/** Evaluates transactions that only read, on one view of the table and without a commit. */
+/** Evaluates read-only transactions against a single view of the table, without a commit. */
 import type { Bytes, TableReader } from 'holdfast/internal';
 import { interval, isEmptyInterval, isSingle } from '../../model/range.ts';
 import {

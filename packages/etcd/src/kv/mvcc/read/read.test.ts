@@ -22,7 +22,7 @@ function tableOf(kvs: readonly Stored[]): TableReader {
   return table;
 }
 
-test('the first few by a number are those of the whole range sorted, ties in key order', () => {
+test('a limited read sorted by a numeric field matches sorting the whole range, with ties in key order', () => {
   const revision = fc.integer({ min: 1, max: 9 });
   const few = fc.array(fc.tuple(revision, revision), { maxLength: 60 });
   const order = fc.constantFrom('ascend' as const, 'descend' as const, undefined);

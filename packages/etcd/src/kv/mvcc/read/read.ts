@@ -1,4 +1,4 @@
-/** Reads keys and ranges of a table. For earlier revisions, `past.ts` provides the table. */
+/** Reads keys and ranges from a table. For past revisions, the table comes from `past.ts`. */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes, copyBytes, EMPTY, type TableReader } from 'holdfast/internal';
@@ -37,7 +37,7 @@ export function readRevision(request: RangeRequest, state: State): Revision {
   if (revision > state.revision) {
     throw new HoldfastError(
       'future-revision',
-      `revision ${revision} does not exist yet; the newest is ${state.revision}`,
+      `Revision ${revision} doesn't exist yet. The latest revision is ${state.revision}.`,
     );
   }
   if (revision < state.compactRevision) throw compactedError(revision, state);
@@ -59,7 +59,7 @@ export function compactedError(revision: Revision, state: State): HoldfastError 
   const { compactRevision } = state;
   return new HoldfastError(
     'compacted',
-    `revision ${revision} has been compacted; the oldest readable is ${compactRevision}`,
+    `Revision ${revision} has been compacted. The oldest readable revision is ${compactRevision}.`,
     { compactRevision },
   );
 }

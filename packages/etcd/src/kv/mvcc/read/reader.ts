@@ -1,6 +1,6 @@
 /**
- * Answers reads. Short ones are answered at once from the committed table. Longer ones continue on a snapshot
- * in slices, so that no amount of data blocks the event loop.
+ * Serves reads. Short reads finish immediately on the committed table. Longer reads continue in
+ * time slices on a snapshot, so they don't block the event loop no matter how much data they cover.
  */
 import { type Bytes, ConcurrencyLimit, type Store, type TableReader } from 'holdfast/internal';
 import { type CallOptions, type StoreHash, TOO_COSTLY } from '../../contract.ts';

@@ -1,6 +1,6 @@
 /**
- * Assigns lagging watches to scans of the log. Each group of clients has its own scans, so a group with thousands of
- * watches cannot delay another group that waits for a lock.
+ * Assigns lagging watches to log scans. Each client group gets separate scans, so a group with
+ * thousands of watches can't delay another group that's waiting for a lock.
  */
 import type { WatchBatch } from '../../model/watch/watch.ts';
 import type { CatchUp } from './catch-up.ts';

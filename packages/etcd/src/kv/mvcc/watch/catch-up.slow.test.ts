@@ -272,7 +272,7 @@ class ReaderOf {
   }
 }
 
-test('the watches of one group of clients do not wait for those of another group', async () => {
+test("one client group's watches don't wait for another group's", async () => {
   const { kv } = await withPastRevisions(slowClock());
   const request = { key: utf8('busy/'), end: utf8('busy0'), startRevision: REVISIONS - 900 };
   let delivered = 0;

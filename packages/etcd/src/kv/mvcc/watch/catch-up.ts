@@ -1,6 +1,7 @@
 /**
- * Delivers past events to watches that are behind. One pass over the log serves many of them. It runs in
- * slices. A watch takes part from the revision that it needs, and only while its reader keeps up.
+ * Delivers past events to lagging watches. A single time-sliced pass over the log serves many
+ * watches. Each watch joins at the revision it needs, and stays only as long as its reader keeps
+ * up.
  */
 import { HoldfastError } from 'holdfast';
 import type { Store } from 'holdfast/internal';

@@ -1,4 +1,7 @@
-/** The event of one change. All watches share it, whatever their ranges, so its value is copied only once. */
+/**
+ * Builds the event for a change. All watches share the event regardless of their range, so its
+ * value is only copied once.
+ */
 import { EMPTY } from 'holdfast/internal';
 import type { Revision } from '../../model/transaction.ts';
 import { type Event, weighEvents } from '../../model/watch/watch.ts';

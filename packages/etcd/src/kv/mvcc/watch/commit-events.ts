@@ -1,6 +1,6 @@
 /**
- * The events of one durable commit for the watches of one range. Each batch is built once for all watches
- * with the same options (`noPut`, `noDelete`, `prevKv`).
+ * Collects a durable commit's events for the watches on one range. Each batch is built once and
+ * shared by all watches with the same options (`noPut`, `noDelete`, and `prevKv`).
  */
 import type { Header, Revision } from '../../model/transaction.ts';
 import type { Event, WatchBatch, WatchRequest } from '../../model/watch/watch.ts';

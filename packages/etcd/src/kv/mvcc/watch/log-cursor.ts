@@ -1,4 +1,4 @@
-/** Reads the changes of each revision from the log. */
+/** Reads changes from the log, one revision at a time. */
 
 import type { TableReader } from 'holdfast/internal';
 import type { Revision } from '../../model/transaction.ts';

@@ -1,4 +1,4 @@
-/** What watches cost if there are many, or if their readers do not read. */
+/** Tests how much memory watches use when there are many of them or their readers stall. */
 import { expect, test } from 'vitest';
 import { text, utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { openMemoryKv } from '../../memory/kv.ts';

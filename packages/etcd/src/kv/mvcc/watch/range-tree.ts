@@ -1,9 +1,9 @@
 /**
- * Finds the ranges that contain a key, without comparing the key with each range (an interval tree).
+ * An interval tree, which finds the ranges that contain a key without checking every range.
  *
- * It is a weight-balanced search tree, ordered by start and end. Each node also has the latest end of its
- * subtree, so a search skips the subtrees that end before the key. Nodes never change: a visitor may add and
- * remove ranges.
+ * It's a weight-balanced search tree ordered by range start and end. Each node also stores the
+ * highest end in its subtree, so a search can skip subtrees that end before the key. Nodes are
+ * immutable, which makes it safe to add and remove ranges during a search.
  */
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import type { Interval } from '../../model/range.ts';

@@ -1,4 +1,7 @@
-/** One commit may concern very many watches. They get its events in slices, and none twice. */
+/**
+ * Tests that a commit affecting many watches delivers its events in time slices, without
+ * duplicates.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';

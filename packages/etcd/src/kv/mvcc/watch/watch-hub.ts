@@ -1,4 +1,7 @@
-/** The watches of one store. Live watches get the events of each commit, the others read the log. */
+/**
+ * Manages a store's watches. Live watches get events directly from each commit, and lagging watches
+ * catch up from the log.
+ */
 import type { HoldfastError } from 'holdfast';
 import type { Store } from 'holdfast/internal';
 import type { Revision } from '../../model/transaction.ts';
@@ -44,7 +47,10 @@ export class WatchHub implements WatchSource {
   readonly #live = new WatchIndex();
   /** Groups of live watches that get the events of a commit later. */
   readonly #due = new Set<WatchGroup>();
-  /** The events of the newest commit for these groups. After a further commit, they read the log instead. */
+  /**
+   * The latest commit's events that these groups are still waiting for. If another commit arrives
+   * first, they read the log instead.
+   */
   readonly #dueEvents = new Map<WatchGroup, CommitEvents>();
   #serving: Promise<void> | undefined;
   readonly #behind = new Set<Watcher>();

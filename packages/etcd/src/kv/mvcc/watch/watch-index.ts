@@ -1,6 +1,7 @@
 /**
- * An index of watches by range. Watches of the same range form a group. Watches of single keys, which locks
- * use, are found by a lookup, and the others in a tree. So the watches of other keys do not slow down a commit.
+ * Indexes watches by range, so that watches on unrelated keys don't slow down a commit. Watches on
+ * the same range form a group. Single-key watches, which locks use, are looked up directly, and the
+ * rest are kept in a tree.
  */
 
 import { type Bytes, binaryString } from 'holdfast/internal';

@@ -1,9 +1,10 @@
 /**
- * One watch, which is either live or behind.
+ * A single watch, which is either live or lagging.
  *
- * A live watch gets the events of each commit. If its reader does not take them, and the memory for slow
- * readers is used up, the watch falls behind and remembers the next revision. When the reader continues, the
- * watch reads the missing events from the log. If they have been compacted meanwhile, the watch fails.
+ * A live watch gets events directly from each commit. If its reader stalls and the memory budget
+ * for slow readers runs out, the watch falls behind and records the next revision it needs. When
+ * the reader resumes, the watch catches up from the log, or fails if those events have already been
+ * compacted.
  */
 import type { HoldfastError } from 'holdfast';
 import type { Interval } from '../../model/range.ts';

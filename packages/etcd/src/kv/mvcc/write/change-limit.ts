@@ -1,4 +1,4 @@
-/** Limits how much one request changes, because all other requests wait for it. */
+/** Limits how much one request can change, because all other requests have to wait for it. */
 
 import type { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -72,21 +72,21 @@ export function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
 
 function tooMuchChanged(bytesMax: number): HoldfastError {
   return invalidArgument(
-    `one request may change at most ${KEYS_MAX} keys and write at most ${bytesMax} bytes, former ` +
-      'values included: change them in parts, such as smaller ranges',
+    `A request can change at most ${KEYS_MAX} keys and write at most ${bytesMax} bytes, including previous ` +
+      'values. Split it into several requests, for example by using smaller ranges.',
   );
 }
 
 function readsBesideLargeChange(): HoldfastError {
   return invalidArgument(
-    `a transaction that changes more than ${UNDONE_KEYS_MAX} keys, or replaces more than ${UNDONE_BYTES_MAX} bytes, ` +
-      'may read only one range: read the others in another request',
+    `A transaction that changes more than ${UNDONE_KEYS_MAX} keys or replaces more than ${UNDONE_BYTES_MAX} bytes ` +
+      'can read only one range. Read the other ranges in a separate request.',
   );
 }
 
 function tooMuchKept(bytesMax: number): HoldfastError {
   return invalidArgument(
-    `the puts of one request may have values of at most ${bytesMax} bytes, including those that ignoreValue ` +
-      'keeps: change the keys in several requests',
+    `A request can put at most ${bytesMax} bytes of values, including values kept by ignoreValue. ` +
+      'Split the puts across several requests.',
   );
 }

@@ -1,13 +1,16 @@
 /**
- * Reads ranges in transactions that also write. Short ranges are read during the evaluation of the commit,
- * while all other requests wait. Long ranges are read after it, from a snapshot.
+ * Handles range reads inside write transactions. Short ranges are read while the commit is
+ * evaluated, which blocks all other requests. Long ranges are read afterward from a snapshot.
  *
- * Two limits apply to the bytes that a request reads:
- * - Above `STEP_BYTES`, it is costly. With `CallOptions.onlyIfCheap` it is undone and refused.
- *   The same holds for each read that names a revision or needs more than one step.
- * - Above the `ReadLimit`, it is refused. The largest range of the request does not count.
+ * There are two limits on how many bytes a request can read:
+ * - Above `STEP_BYTES`, the request counts as expensive, as does any read that specifies a revision
+ *   or needs more than one step. With `CallOptions.onlyIfCheap`, an expensive request is rolled
+ *   back and rejected.
+ * - Above the `ReadLimit`, the request is always rejected. Its largest range doesn't count toward
+ *   this limit.
  *
- * The bytes are counted while reading, because a client could defeat an estimate with sort options and filters.
+ * We count bytes as we read them, because a client could use sort options and filters to defeat an
+ * estimate.
  */
 
 import type { Bytes, Snapshot, Table, TableReader } from 'holdfast/internal';
@@ -73,8 +76,8 @@ export class CommitReads {
   }
 
   /**
-   * If the read names a revision, starts it before the transaction writes. `range` later returns its result.
-   * Errors: those of `checkedRevisionInTxn`.
+   * If the read specifies a revision, starts it before the transaction writes anything. `range`
+   * returns the result later. Throws the same errors as `checkedRevisionInTxn`.
    */
   prepare(request: RangeOperation, state: State): void {
     checkedRevisionInTxn(request, state);

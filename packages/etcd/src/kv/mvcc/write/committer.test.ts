@@ -91,7 +91,7 @@ test('damaged data stops the store, and other errors are answers to requests', a
   }
 });
 
-test('requests that are cancelled in a queue leave it, and need no rounds', async () => {
+test('canceled requests leave the queue without using up rounds', async () => {
   let rounds = 0;
   const committer = open(true, { publish: () => rounds++ });
   const caller = new AbortController();

@@ -1,10 +1,11 @@
 /**
- * Group commit. Requests are queued, and each round evaluates all that are waiting. While the store makes one round
- * durable, the next one is evaluated on the resulting state.
+ * Implements group commit. Requests are queued, and each round evaluates all the waiting requests.
+ * While the store makes one round durable, the next round is evaluated against the resulting state.
  *
- * The order is always the same: evaluate, make durable, publish to watches, answer. Refusals also wait for the
- * commit, because they may depend on a change that is not durable yet. If a round fails, the outcome of its
- * requests is unknown. The committer then stops and refuses all other requests.
+ * Every round follows the same order: evaluate, persist, publish to watches, and respond.
+ * Rejections wait for the commit too, because they may depend on a change that isn't durable yet.
+ * If a round fails, its requests have an unknown outcome, and the committer stops and rejects all
+ * other requests.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';

@@ -46,7 +46,7 @@ it('more than the log can take is deleted in parts: refused before anything ran,
     [put('x'), put('k/5'), remove, remove],
     [put('x'), { type: 'txn', success: [remove] }, remove],
   ] satisfies Operation[][]) {
-    expect(() => writer.txn({ success })).toThrow('change them in parts');
+    expect(() => writer.txn({ success })).toThrow('Split it into several requests');
   }
   expect(writer.state.revision).toBe(revision);
   expect(writer.txn({ success: [{ type: 'range', key: utf8('x') }] }).results).toMatchObject([
@@ -145,7 +145,7 @@ it('puts that keep large values are refused together, before anything ran', () =
     writer.txn({ success: [{ type: 'put', key, value: new Uint8Array(2_000) }] });
   const { revision } = writer.state;
   const keep = keys.map((key): Operation => ({ type: 'put', key, ignoreValue: true }));
-  expect(() => writer.txn({ success: keep })).toThrow('change them in parts');
+  expect(() => writer.txn({ success: keep })).toThrow('Split it into several requests');
   expect(writer.state.revision).toBe(revision);
   writer.txn({ success: keep.slice(0, 2) });
 });

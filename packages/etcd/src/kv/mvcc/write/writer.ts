@@ -1,8 +1,9 @@
 /**
- * Evaluates the requests of one commit in order.
+ * Evaluates a commit's requests in order.
  *
- * A refused request leaves keys and leases unchanged: it is checked first, and writes before a refused read are
- * undone. All changes of one request have the same revision. A request without changes gets no revision.
+ * A rejected request leaves keys and leases unchanged. Requests are validated up front, and if a
+ * read is rejected partway through, the writes before it are rolled back. All of a request's
+ * changes share one revision, and a request that changes nothing doesn't use up a revision.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -126,7 +127,7 @@ export class Writer implements LeaseKeys {
   #compared: Entry | undefined;
   /** The single keys that the current request will delete, the last one first. */
   #pendingDeletes: Entry[] = [];
-  /** A range that is known to be empty, so its keys need no lookup. */
+  /** A range that's known to be empty, so we can skip looking up its keys. */
   #emptyRange: Interval | undefined;
   readonly #reads: CommitReads;
   /** Keys that the comparisons of the current request have visited in ranges, and bytes of their values. */
@@ -344,7 +345,7 @@ export class Writer implements LeaseKeys {
     if ((put.ignoreValue || put.ignoreLease) && !record) {
       throw new HoldfastError(
         'key-not-found',
-        'a put that keeps the present value or lease needs a key that exists',
+        "The key doesn't exist, so the put can't keep its current value or lease.",
       );
     }
     const value = put.ignoreValue ? valueOfRecord(record!) : put.value;
@@ -495,11 +496,14 @@ function leaseOf(record: Bytes | undefined): LeaseId {
 
 function tooMuchCompared(): HoldfastError {
   return invalidArgument(
-    `a transaction that writes may compare at most ${COMPARED_KEYS_MAX} keys in ranges, and ${COMPARED_BYTES_MAX} ` +
-      'bytes of their values: compare smaller ranges, or a single key that each writer of the range also changes',
+    `A write transaction's range comparisons can cover at most ${COMPARED_KEYS_MAX} keys and ${COMPARED_BYTES_MAX} ` +
+      'bytes of values. Compare smaller ranges, or compare a single key that every writer to the range also updates.',
   );
 }
 
 export function leaseNotFound(id: LeaseId): HoldfastError {
-  return new HoldfastError('lease-not-found', `lease ${id.toString(16)} does not exist`);
+  return new HoldfastError(
+    'lease-not-found',
+    `Lease ${id.toString(16)} doesn't exist. It may have expired or been revoked.`,
+  );
 }

@@ -1,11 +1,12 @@
 /**
- * Decodes header blocks (RFC 7541). Both sides must keep the same dynamic table. So a block that
- * cannot be decoded closes the connection, and a list beyond the limits is still decoded, but not
- * stored.
+ * Decodes HPACK header blocks (RFC 7541). Both sides have to keep their dynamic tables in sync, so
+ * a block that can't be decoded closes the connection. For the same reason, an oversized list is
+ * still decoded, although it isn't stored.
  *
- * Clients send the same few header blocks again and again. So the results of blocks that do not change the table are
- * cached until the table changes. The memory budget counts neither the table nor the cache, so both must stay small: a
- * client can open thousands of connections without a login.
+ * Clients send the same few header blocks over and over, so we cache blocks that don't modify the
+ * table until the table changes. The table and the cache both have to stay small, because they
+ * don't count toward the memory budget and an unauthenticated client can open thousands of
+ * connections.
  */
 import { type Bytes, binaryString } from 'holdfast/internal';
 import {

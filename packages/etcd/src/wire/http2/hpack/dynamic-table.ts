@@ -1,9 +1,8 @@
 /**
- * The dynamic table of RFC 7541, section 2.3.2: a first-in, first-out list with a limited size in
+ * The HPACK dynamic table (RFC 7541, section 2.3.2), which is a FIFO list with a size limit in
  * bytes. Index 1 is the newest entry.
  *
- * `version` increases with every change. Caches of header blocks use it to detect that they are
- * outdated.
+ * `version` increases with every change, so header block caches can tell when they're stale.
  */
 import type { Header } from '../headers.ts';
 

@@ -1,8 +1,8 @@
 /**
- * Encodes header lists (RFC 7541). Fields go into the dynamic table, except secrets and values that
- * change with every call.
+ * Encodes header lists with HPACK (RFC 7541). Fields are added to the dynamic table, except for
+ * secrets and values that change on every call.
  *
- * A frozen list is a constant, so its encoded block is cached until the table changes.
+ * A frozen list can't change, so we cache its encoded block until the table changes.
  */
 import type { Bytes } from 'holdfast/internal';
 import type { Header, HeaderList } from '../headers.ts';

@@ -236,7 +236,7 @@ const header = fc.oneof(
 );
 
 describe('encoding header blocks', () => {
-  it('is reversed by decoding, also when the table size changes in between', () => {
+  it('is reversed by decoding, even when the table size changes in between', () => {
     const step = fc.record({
       list: fc.array(header, { maxLength: 12 }),
       resize: fc.option(fc.constantFrom(0, 32, 64, 100, 256, 4_096), { nil: undefined }),

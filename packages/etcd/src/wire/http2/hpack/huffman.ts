@@ -1,10 +1,10 @@
 /**
- * Encodes and decodes the Huffman code of RFC 7541, appendix B.
+ * Encodes and decodes the Huffman code from RFC 7541, appendix B.
  *
- * The code is canonical: symbols with codes of equal length have consecutive codes, in the order of
- * their values. So this file lists only the lengths, and computes the codes and a decoding
- * automaton from them. The automaton processes four bits per step. The shortest code has five bits,
- * so a step emits at most one symbol.
+ * The code is canonical, meaning that symbols with the same code length get consecutive codes in
+ * symbol order. That lets us list only the lengths, and derive both the codes and a decoding state
+ * machine from them. The decoder consumes four bits per step. The shortest code is five bits long,
+ * so each step emits at most one symbol.
  */
 import type { Bytes } from 'holdfast/internal';
 

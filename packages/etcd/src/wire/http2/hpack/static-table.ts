@@ -1,4 +1,4 @@
-/** The static table of RFC 7541, appendix A. */
+/** The HPACK static table (RFC 7541, appendix A). */
 import type { Header } from '../headers.ts';
 
 const ROWS: readonly Header[] = [

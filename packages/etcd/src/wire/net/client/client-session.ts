@@ -1,6 +1,6 @@
 /**
- * One HTTP/2 client connection: its calls, the queue for calls beyond the stream limit, and
- * keepalive.
+ * An HTTP/2 client connection. Tracks open calls, queues calls that exceed the stream limit, and
+ * sends keepalive pings.
  */
 
 import type { Socket } from 'node:net';
@@ -89,7 +89,7 @@ export class Call {
     return this.#cancelled;
   }
 
-  /** Returns false when the call has ended or may not send any more. */
+  /** Returns false if the call has finished or can no longer send. */
   sendData(bytes: Bytes, end = false): boolean {
     if (this.#stream) return this.#stream.sendData(bytes, end);
     if (this.#end || this.#cancelled) return false;
@@ -109,7 +109,7 @@ export class Call {
     this.#stream?.credit(bytes);
   }
 
-  /** Ends the call. Its handler gets no further event. */
+  /** Cancels the call. Its handler won't receive any more events. */
   cancel(code: number = CANCEL): void {
     this.#cancelled = true;
     this.#stream?.reset(code);
@@ -139,14 +139,14 @@ function resetError(code: number): HoldfastError {
       : code === CANCEL
         ? 'cancelled'
         : 'unavailable';
-  return new HoldfastError(kind, `the stream was reset: ${errorName(code)}`, {
+  return new HoldfastError(kind, `The stream was reset: ${errorName(code)}`, {
     outcome: rejected ? 'rejected' : 'unknown',
   });
 }
 
 function lostError(because: HoldfastError | undefined, code: number): HoldfastError {
   const outcome = code === REFUSED_STREAM ? 'rejected' : 'unknown';
-  const message = because?.message ?? 'the connection was lost';
+  const message = because?.message ?? 'The connection was lost.';
   return new HoldfastError(because?.code ?? 'unavailable', message, { outcome, cause: because });
 }
 
@@ -229,7 +229,10 @@ export class ClientSession {
     return this.#closed.promise;
   }
 
-  /** The session takes no more calls: it is closing or closed, or the peer has sent GOAWAY. */
+  /**
+   * Whether the session has stopped accepting calls, because it's closing or closed, or the peer
+   * sent GOAWAY.
+   */
   get isEnding(): boolean {
     return this.#closing || this.connection.isEnding;
   }
@@ -239,14 +242,14 @@ export class ClientSession {
   }
 
   /**
-   * Starts a call, or queues it. Throws (`outcome: 'rejected'`) when headers are malformed, the
-   * queue is full, or the session takes no more calls.
+   * Starts or queues a call. Throws with `outcome: 'rejected'` if the headers are malformed, the
+   * queue is full, or the session has stopped accepting calls.
    */
   request(headers: HeaderList, handler: CallHandler, options: RequestOptions = {}): Call {
     if (this.isEnding) {
       throw new HoldfastError(
         'unavailable',
-        this.lostBecause?.message ?? 'the connection is closed',
+        this.lostBecause?.message ?? 'The connection is closed.',
       );
     }
     const call = new Call(headers, handler, options);
@@ -257,7 +260,7 @@ export class ClientSession {
     if (this.queued >= this.#options.maxQueued) {
       throw new HoldfastError(
         'resource-exhausted',
-        `${this.queued} calls wait for a stream of this connection already`,
+        `The connection is overloaded: ${this.queued} calls are already waiting for a stream.`,
       );
     }
     const problem = outgoingProblem(headers);
@@ -271,7 +274,7 @@ export class ClientSession {
     if (this.connection.earlyFlush.isPeerIdle) this.#driver.flush();
   }
 
-  /** Takes no more calls. Resolves when open calls have ended and the socket is closed. */
+  /** Stops accepting calls. Resolves once the open calls finish and the socket is closed. */
   async close(): Promise<void> {
     this.#closing = true;
     this.#onTurn();
@@ -279,18 +282,24 @@ export class ClientSession {
   }
 
   /**
-   * Closes a connection that was silent for longer than keepalive allows. It had no calls, or the process was frozen, and
-   * a load balancer may have dropped it meanwhile.
+   * Closes the connection if it's been quiet for longer than keepalive allows. That happens when
+   * there were no calls or the process was frozen, and a load balancer may have dropped the
+   * connection by now.
    */
   discardIfSilent(): void {
     const { keepaliveMs, keepaliveTimeoutMs } = this.#options;
     const silentMs = this.#clock.now() - this.#driver.receivedAtMs;
     if (silentMs > 2 * keepaliveMs + keepaliveTimeoutMs)
-      this.destroy(new HoldfastError('unavailable', 'the connection was silent for too long'));
+      this.destroy(
+        new HoldfastError(
+          'unavailable',
+          'The connection was closed because nothing was received for too long.',
+        ),
+      );
   }
 
   /** Closes the connection immediately. Open calls fail with this error. */
-  destroy(error: HoldfastError = new HoldfastError('closed', 'the client was closed')): void {
+  destroy(error: HoldfastError = new HoldfastError('closed', 'The client was closed.')): void {
     this.lostBecause ??= error;
     this.#closing = true;
     this.connection.close();
@@ -324,7 +333,7 @@ export class ClientSession {
     const reason = debug === '' ? errorName(code) : `${errorName(code)}: ${debug}`;
     this.lostBecause ??= new HoldfastError(
       'unavailable',
-      `the peer closes the connection: ${reason}`,
+      `The server is closing the connection: ${reason}`,
     );
   }
 
@@ -335,12 +344,12 @@ export class ClientSession {
     }
   }
 
-  /** Idempotent: promises settle once, and the queue is empty afterwards. */
+  /** Idempotent, because promises only settle once and the first call empties the queue. */
   #finish(): void {
     this.#failQueued();
     const error = this.#closing && !this.lostBecause ? undefined : lostError(this.lostBecause, 0);
     this.#ready.reject(
-      new HoldfastError(error?.code ?? 'closed', error?.message ?? 'the client was closed', {
+      new HoldfastError(error?.code ?? 'closed', error?.message ?? 'The client was closed.', {
         cause: error,
       }),
     );
@@ -367,13 +376,18 @@ export class ClientSession {
     });
   }
 
-  /** Keepalive. A stalled peer does not answer the ping, and its calls must not wait forever. */
+  /**
+   * Runs the keepalive check. A stalled peer won't respond to the ping, and its calls must not wait
+   * forever.
+   */
   #check(now: number): void {
     const { keepaliveMs, keepaliveTimeoutMs } = this.#options;
     const heardMs = this.#driver.receivedAtMs;
     if (this.#pingedAtMs >= 0 && heardMs < this.#pingedAtMs) {
       if (now - this.#pingedAtMs < keepaliveTimeoutMs) return;
-      this.destroy(new HoldfastError('unavailable', 'the peer did not answer a keepalive ping'));
+      this.destroy(
+        new HoldfastError('unavailable', "The server didn't respond to a keepalive ping."),
+      );
       return;
     }
     this.#pingedAtMs = -1;

@@ -1,16 +1,18 @@
 /**
- * Puts an HTTP/2 client connection on a socket.
+ * Opens an HTTP/2 client connection over a socket.
  *
  *   const session = await connect({ host, port });           // the peer has sent its SETTINGS
  *   const call = session.request(headers, handler, { end: false });
  *   call.sendData(bytes, true); call.cancel();
  *   await session.close();
  *
- * A session is one connection. It does not reconnect. Calls beyond the peer's limit on streams wait
- * in a queue. Every call ends in one of three ways: by the `end` of `onHeaders` or `onData`, by
- * `onTrailers`, or by `onFailed`. The error's `outcome` is `rejected` if the peer certainly did not
- * process the call (refused, beyond its last stream, never sent), and `unknown` otherwise. After
- * `cancel` there is no further event.
+ * A session is a single connection and doesn't reconnect. Calls that exceed the peer's stream limit
+ * wait in a queue. Every call finishes in one of three ways: with the `end` flag on `onHeaders` or
+ * `onData`, with `onTrailers`, or with `onFailed`. No events follow `cancel`.
+ *
+ * An error's `outcome` is `rejected` if the peer definitely didn't process the call, because it was
+ * turned down, came after the peer's last stream, or was never sent. Otherwise, the outcome is
+ * `unknown`.
  */
 
 import { connect as connectTcp, type Socket } from 'node:net';
@@ -42,7 +44,7 @@ export async function connect(options: ClientOptions): Promise<ClientSession> {
   const session = new ClientSession(socket, { ...settings, clock });
   const giveUp = (error: unknown): void => session.destroy(asError(error));
   const atMs = clock.now() + settings.connectTimeoutMs;
-  const cancelTimeout = clock.wakeAt(atMs, () => giveUp('the connection timed out'));
+  const cancelTimeout = clock.wakeAt(atMs, () => giveUp('The connection timed out.'));
   const onAbort = (): void => giveUp(options.signal?.reason);
   options.signal?.addEventListener('abort', onAbort, { once: true });
   if (options.signal?.aborted) onAbort();
@@ -78,11 +80,11 @@ function open(options: ClientOptions): Socket {
 /** A peer that did not choose h2 by ALPN would not understand our preface. */
 function checkProtocol(socket: Socket, giveUp: (error: unknown) => void): void {
   const { alpnProtocol } = socket as Socket & { alpnProtocol?: string | false };
-  if (alpnProtocol !== 'h2') giveUp('the server does not support HTTP/2 over TLS (ALPN h2)');
+  if (alpnProtocol !== 'h2') giveUp("The server doesn't support HTTP/2 over TLS (ALPN h2).");
 }
 
 function asError(reason: unknown): HoldfastError {
   if (HoldfastError.is(reason)) return reason;
   if (typeof reason === 'string') return new HoldfastError('unavailable', reason);
-  return new HoldfastError('cancelled', 'the caller aborted', { cause: reason });
+  return new HoldfastError('cancelled', 'The caller aborted the call.', { cause: reason });
 }

@@ -1,8 +1,9 @@
 /**
- * One call of a gRPC client, from its request to its status.
+ * The client side of a gRPC call, from the request to the final status.
  *
- * A call ends exactly once. The `outcome` of its error is `rejected` if the call certainly changed
- * nothing (never sent, refused by the server, or read-only), and `unknown` otherwise.
+ * A call finishes exactly once. If it fails, the error's `outcome` is `rejected` when the call
+ * definitely changed nothing (it was read-only, never sent, or rejected by the server), and
+ * `unknown` otherwise.
  */
 
 import { HoldfastError } from 'holdfast';
@@ -66,11 +67,14 @@ export abstract class ClientCall implements CallHandler, Expiring {
   onDeadline(): void {
     const outcome = this.openOutcome();
     this.giveUp(
-      new HoldfastError('deadline-exceeded', 'the server did not answer in time', { outcome }),
+      new HoldfastError('deadline-exceeded', "The server didn't respond in time.", { outcome }),
     );
   }
 
-  /** The outcome of a call without an answer. A call that never reached a connection had no effect. */
+  /**
+   * The outcome to report when there's no response. A call that never reached a connection had no
+   * effect.
+   */
   protected openOutcome(): 'rejected' | 'unknown' {
     return this.call === undefined || this.effect === 'read' ? 'rejected' : 'unknown';
   }
@@ -204,7 +208,9 @@ interface Arrived {
   readonly bytes: number;
 }
 
-/** With more bytes than this in the queue, the server gets no further flow-control credit. */
+/**
+ * We stop giving the server flow control credit while the queue holds more than this many bytes.
+ */
 const QUEUE_BYTES = 262_144;
 
 /** Receives responses directly, without a queue. `onEnd` is called once, last. */
@@ -270,7 +276,7 @@ export class StreamClientCall<
   /** Cancels the call. Iterators yield the responses that have arrived, then throw `cancelled`. */
   cancel(): void {
     this.giveUp(
-      new HoldfastError('cancelled', 'the call was cancelled', { outcome: this.openOutcome() }),
+      new HoldfastError('cancelled', 'The call was canceled.', { outcome: this.openOutcome() }),
     );
   }
 

@@ -1,4 +1,4 @@
-/** Tests the gRPC client with a server whose every frame the test chooses. */
+/** Tests the gRPC client against a server that's scripted frame by frame. */
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { createServer } from 'node:tls';
@@ -173,13 +173,16 @@ describe('a unary call', () => {
   test.each([
     ['invalid', 'a\nb'],
     ['larger than the server accepts', 'a'.repeat(20_000)],
-  ])('whose metadata is %s is rejected, also while the client connects', async (_name, value) => {
-    const { client } = await start();
-    for (let i = 0; i < 2; i++) {
-      const call = client.unary(UNARY, {}, { metadata: [['token', value]] });
-      await expect(call).rejects.toMatchObject({ outcome: 'rejected' });
-    }
-  });
+  ])(
+    'whose metadata is %s is rejected, even while the client is connecting',
+    async (_name, value) => {
+      const { client } = await start();
+      for (let i = 0; i < 2; i++) {
+        const call = client.unary(UNARY, {}, { metadata: [['token', value]] });
+        await expect(call).rejects.toMatchObject({ outcome: 'rejected' });
+      }
+    },
+  );
 });
 
 describe('a stream', () => {
@@ -218,7 +221,7 @@ describe('a stream', () => {
     expect(listener.onEnd.mock.calls).toMatchObject([[{ code: 'cancelled' }]]);
   });
 
-  test('that the server ends first is freed, and takes no more requests', async () => {
+  test('that the server closes first is freed and stops accepting requests', async () => {
     const { client, nextRequest, expectCancelled } = await start();
     const call = client.stream(STREAMING);
     const { stream } = await nextRequest();
@@ -231,7 +234,7 @@ describe('a stream', () => {
 });
 
 describe('a client', () => {
-  test('sends replaced metadata, also with calls that add their own', async () => {
+  test('sends replaced metadata, even with calls that add their own', async () => {
     const { client, nextRequest } = await start({ metadata: [['token', 'old']] });
     const metadata = [['own', 'x']] as const;
     client.stream(STREAMING, { metadata });

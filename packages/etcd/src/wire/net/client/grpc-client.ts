@@ -1,5 +1,5 @@
 /**
- * A gRPC client on our HTTP/2, with one connection to one endpoint.
+ * A gRPC client built on our HTTP/2 stack. It keeps one connection to one endpoint.
  *
  *   const grpc = new GrpcClient({ host, port, deadlineMs: 5_000 });
  *   const answer = await grpc.unary(KVService.Range, { key }, { effect: 'read', signal });
@@ -8,9 +8,9 @@
  *   for await (const response of watch.responses()) …
  *   await grpc.close();
  *
- * The client connects with the first call, and reconnects with the first call after a lost
- * connection. It never retries a call. Every failure is a HoldfastError. With `effect: 'read'` a
- * call changes nothing, so its errors never have the outcome `unknown`.
+ * The client connects on the first call, and reconnects on the next call if the connection is lost.
+ * It never retries a call, and every failure is a HoldfastError. `effect: 'read'` declares that a
+ * call doesn't change anything, so its errors never have the outcome `unknown`.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -145,7 +145,7 @@ export class GrpcClient {
     return call;
   }
 
-  /** Takes no more calls, waits for open ones to end, and closes the connection. */
+  /** Stops accepting calls, waits for the open ones to finish, and closes the connection. */
   async close(): Promise<void> {
     this.#closed = true;
     const session = this.#session ?? (await this.#connecting?.catch(() => undefined));
@@ -154,7 +154,7 @@ export class GrpcClient {
   }
 
   /** Closes the connection immediately. All open calls fail with the error. */
-  destroy(error: HoldfastError = new HoldfastError('closed', 'the client was closed')): void {
+  destroy(error: HoldfastError = new HoldfastError('closed', 'The client was closed.')): void {
     this.#closed = true;
     this.#abort.abort(error);
     this.#session?.destroy(error);
@@ -221,7 +221,7 @@ export class GrpcClient {
 
   #connect(): Promise<ClientSession> {
     if (this.#closed) {
-      return Promise.reject(new HoldfastError('closed', 'the client is closed'));
+      return Promise.reject(new HoldfastError('closed', 'The client is closed.'));
     }
     if (this.#session && !this.#session.isEnding) return Promise.resolve(this.#session);
     this.#connecting ??= this.#open().finally(() => {

@@ -1,6 +1,6 @@
 /**
- * Groups the connections of one user or, without a login, of one network. Limits and fair scheduling apply to a group,
- * because a client may open thousands of connections.
+ * Groups connections by user, or by network for unauthenticated clients. Limits and fair scheduling
+ * apply per group, because one client can open thousands of connections.
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';

@@ -1,8 +1,11 @@
 /**
- * The memory budget for what clients make the server hold: incomplete requests, unread answers, and watches. When all
- * connections together exceed it, one connection is closed: the largest of the group that holds the most (see
- * `ClientGroup`). Groups without a login are chosen first. So a client that fills the memory loses its own requests,
- * and never those of others, however many connections it uses.
+ * Limits the memory that the server holds for clients' incomplete requests, unread responses, and
+ * watches.
+ *
+ * When the total exceeds the budget, we find the `ClientGroup` that uses the most memory, starting
+ * with unauthenticated groups, and close its largest connection. A client that exhausts the budget
+ * therefore loses its own requests instead of other clients', no matter how many connections it
+ * uses.
  */
 import type { ClientGroup } from './client-group.ts';
 

@@ -1,7 +1,8 @@
 /**
- * The part of an IP address that identifies a client for rate limits: an IPv4 address, or the /64
- * network of an IPv6 address, because one client usually controls a whole /64. 127.0.0.0/8 is one
- * network, because every local process may use all of its addresses.
+ * Finds the part of an IP address that identifies a client for rate limiting. That's the whole
+ * address for IPv4, and the /64 network for IPv6, because one client usually controls an entire
+ * /64. All of 127.0.0.0/8 counts as one network, because any local process can use any address in
+ * it.
  */
 export function networkOf(address: string): string {
   const ipv4 = address.replace(/^::ffff:(?=\d+\.)/i, '');

@@ -1,6 +1,7 @@
 /**
- * Tracks the open connections of a server by client, and chooses which to close to make room for a new one. The choice
- * must be cheap, because a full server makes it for every new connection, even from anonymous clients.
+ * Tracks a server's open connections by client, and picks one to close when a new connection needs
+ * room. This has to be cheap, because a full server does it for every new connection, including
+ * anonymous ones.
  */
 import type { Socket } from 'node:net';
 import { type ClientGroup, groupOf, rawSocket, setUser } from './client-group.ts';
@@ -84,7 +85,7 @@ class Clients {
   }
 }
 
-/** The connections that share a limit: all of a server, or those of one network. */
+/** A set of connections that share a limit, either server-wide or for one network. */
 class Pool {
   readonly users = new Clients();
   /** Connections without a login, by network. */

@@ -1,9 +1,9 @@
 /**
- * Shares the event loop between the clients of a server. All work that a client can make long runs here: its input,
- * handshakes, and the encoding of long answers.
+ * Shares the event loop fairly between a server's clients. Any work that a client can make
+ * expensive runs here, including input processing, handshakes, and encoding large responses.
  *
- * Client groups get slices of time in turn, and the connections of a group share its slice. While nothing waits, work
- * begins at once.
+ * Client groups take turns getting a time slice, which the group's connections share. If nothing is
+ * waiting, work starts immediately.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from 'holdfast';

@@ -1,5 +1,6 @@
 /**
- * Detects HTTP/2 by the first bytes of a connection (the client preface), without consuming them.
+ * Detects HTTP/2 by peeking at a connection's first bytes (the client preface) without consuming
+ * them.
  */
 import type { Socket } from 'node:net';
 import { PREFACE } from '../../http2/frame.ts';

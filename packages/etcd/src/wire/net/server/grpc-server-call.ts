@@ -1,8 +1,9 @@
 /**
- * One call on a gRPC server, from its headers to its status. It is also the context of its handler.
+ * The server side of a gRPC call, from the request headers to the final status. It also serves as
+ * the handler's context.
  *
- * A call ends exactly once, with one status: by its handler, by a reset of the peer, or by its
- * deadline. Everything after that is ignored.
+ * A call finishes exactly once, with one status, when its handler completes, the peer resets it, or
+ * its deadline passes. Anything after that is ignored.
  */
 import { setMaxListeners } from 'node:events';
 import { HoldfastError } from 'holdfast';

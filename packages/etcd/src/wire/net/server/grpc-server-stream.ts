@@ -33,7 +33,7 @@ export interface StreamRoute {
   readonly handle: StreamingHandler;
 }
 
-/** With more bytes than this in the queue, the peer gets no further flow-control credit. */
+/** We stop giving the peer flow control credit while the queue holds more than this many bytes. */
 const QUEUE_BYTES = 65_536;
 /** The approximate memory of a call and its handler in addition to the stream. */
 const CALL_BYTES = 4_096;
@@ -219,7 +219,7 @@ export class StreamCall extends ServerCall {
     return this.sendFramed(framed);
   }
 
-  /** Sends one or more framed messages. The bytes must not change afterwards. */
+  /** Sends one or more framed messages. The bytes must not change afterward. */
   sendFramed(framed: Bytes): boolean {
     if (this.isOver) return false;
     const { stream } = this;

@@ -1,4 +1,4 @@
-/** Tests the limits and failures of single calls on a gRPC server. */
+/** Tests per-call limits and failures on the gRPC server. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { eventually, within } from '../../../../../../test/support/waiting.ts';
 import { ManualClock } from '../../../../../holdfast/src/base/clock.ts';
@@ -97,7 +97,7 @@ describe('a connection that holds all its memory', () => {
     return { ...started, call, fill };
   }
 
-  test('gets no further call executed, until a call ends', async () => {
+  test("can't run another call until one finishes", async () => {
     const { grpc, client, call, fill } = await startFull();
     const handle = vi.fn(() => ({}));
     grpc.unary(Range, handle);
@@ -177,7 +177,7 @@ describe('a call', () => {
     expect(call.signal.reason).toMatchObject({ code: 'cancelled' });
   });
 
-  test('ends when its deadline passes at the server, and its late answer is ignored', async () => {
+  test('fails when its deadline passes on the server, and its late response is ignored', async () => {
     const onCallEnd = vi.fn();
     const { grpc, client, clock } = await start({ onCallEnd });
     grpc.unary(

@@ -1,20 +1,21 @@
 /**
- * A gRPC server on our HTTP/2. It finds methods by their path and creates one `StreamHandler` per
- * connection.
+ * A gRPC server built on our HTTP/2 stack. It routes calls by path and creates one `StreamHandler`
+ * per connection.
  *
  *   const grpc = new GrpcServer();
  *   grpc.unary(KVService.Range, (request, call) => ({ header, kvs, count }));   // or a promise
  *   grpc.stream(WatchService.Watch, async (call) => { for await (const r of call.requests()) … });
  *   const server = await listen({ port: 0, accept: (session) => grpc.accept(session) });
  *
- * - `unary`: the handler returns the response or a promise. It is called in the event-loop turn that read the
- *   request, unless the peer has too much unread (`ServerSession.isCongested`). A response that is
- *   not a promise costs no promise, iterator or closure.
- * - `stream`: server, client and bidi streams; see `StreamCall`.
+ * - `unary` registers a handler that returns a response or a promise. The handler runs in the same
+ *   event loop turn that read the request, unless the peer has too much unread data
+ *   (`ServerSession.isCongested`). A synchronous response doesn't allocate a promise, iterator, or
+ *   closure.
+ * - `stream` registers a handler for server, client, or bidirectional streaming. See `StreamCall`.
  *
- * `messages/status.ts` maps errors to gRPC statuses. Errors other than HoldfastError are passed to
- * `onHandlerError`, and the client gets an internal error without their text. Deadlines and
- * cancellations abort `call.signal`.
+ * `messages/status.ts` maps errors to gRPC statuses. Anything other than a HoldfastError is passed
+ * to `onHandlerError`, and the client gets an internal error without the original message.
+ * Deadlines and cancellations abort `call.signal`.
  */
 import type { Clock } from 'holdfast';
 import { systemClock } from 'holdfast/backend';

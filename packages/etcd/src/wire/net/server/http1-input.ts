@@ -1,7 +1,7 @@
 /**
- * Passes the input of an HTTP/1.1 connection to `node:http` in parts, in turn with the input of other connections.
- * Otherwise `node:http` would process up to 2 MB without yielding, which takes seconds if a client sends chunks of one
- * byte.
+ * Feeds an HTTP/1.1 connection's input to `node:http` in small parts, taking turns with other
+ * connections. Otherwise, `node:http` would process up to 2 MB without yielding, which takes
+ * seconds if a client sends one-byte chunks.
  */
 
 import type { Socket } from 'node:net';

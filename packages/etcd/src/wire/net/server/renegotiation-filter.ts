@@ -1,8 +1,9 @@
 /**
- * Follows the headers of a client's TLS records, and detects a renegotiation before OpenSSL sees it.
+ * Inspects a client's TLS record headers to catch renegotiation before OpenSSL sees it.
  *
- * OpenSSL refuses a renegotiation with an alert, and keeps the connection open. A record of TLS 1.2 can request 4,096
- * renegotiations. They would block the event loop for a quarter of a second, and no limit counts the unread alerts.
+ * OpenSSL rejects renegotiation with an alert but keeps the connection open. A single TLS 1.2
+ * record can request 4,096 renegotiations, which would block the event loop for a quarter of a
+ * second, and the unread alerts don't count toward any limit.
  */
 import { createHash } from 'node:crypto';
 import { type Bytes, equalBytes } from 'holdfast/internal';

@@ -1,6 +1,6 @@
 /**
- * Sends one long message in parts. Each part is encoded only when the peer has read most of the
- * parts before it. So a slow reader costs the memory of a few parts, not of the whole encoded
+ * Sends a large message in parts. Each part is only encoded once the peer has read most of the
+ * earlier ones, so a slow reader ties up memory for a few parts instead of the whole encoded
  * message.
  */
 import { type Bytes, endOf } from 'holdfast/internal';

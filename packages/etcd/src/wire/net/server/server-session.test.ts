@@ -68,7 +68,9 @@ async function openQuietSession(): Promise<ServerSession> {
   return [...server.sessions][0]!;
 }
 
-/** Checks the session at each time, and returns whether its socket was open afterwards. */
+/**
+ * Checks the session at each given time, and returns whether its socket was still open afterward.
+ */
 function openAt(session: ServerSession, ...timesMs: number[]): boolean[] {
   return timesMs.map((atMs) => {
     clock.skip(atMs - clock.now());

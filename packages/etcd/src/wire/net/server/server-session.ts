@@ -1,6 +1,6 @@
 /**
- * One HTTP/2 client connection of a server: its timeouts, its graceful shutdown (GOAWAY), and the
- * memory that the client makes the server hold.
+ * The server side of an HTTP/2 connection. Handles timeouts and graceful shutdown (GOAWAY), and
+ * tracks how much memory the server holds for the client.
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
@@ -107,7 +107,7 @@ export class ServerSession implements CountedConnection {
   #framesSeen = 0;
   #idleSinceMs: number;
   #streamsSeen = 0;
-  /** Complete requests that wait for the peer to read its answers, in order of arrival. */
+  /** Complete requests that are waiting for the peer to read earlier responses, in FIFO order. */
   readonly #waiting = new Set<() => void>();
   #isBeginning = false;
   /** Partly sent answers that wait for the peer to read. */

@@ -1,13 +1,13 @@
 /**
- * An HTTP/2 server on TCP or unix sockets, plain (prior knowledge) or with TLS (ALPN). HTTP/1.1
- * connections on the same port go to a `node:http` server.
+ * An HTTP/2 server for TCP or Unix sockets, either in cleartext (prior knowledge) or over TLS
+ * (ALPN). HTTP/1.1 connections on the same port are handed to a `node:http` server.
  *
  *   const server = await listen({ port: 0, accept: (session) => handler });
  *   server.port; await server.drain(5_000); await server.close();
  *
- * `accept` returns the `StreamHandler` of a connection (see `wire/http2/stream.ts`). One handler
- * may serve all connections. The server limits the number of connections, in total and per address,
- * and it closes connections that exceed the times of `SessionTimes`.
+ * `accept` returns the `StreamHandler` for a connection (see `wire/http2/stream.ts`), and can
+ * return the same handler every time. The server limits connections in total and per address, and
+ * closes any that exceed the timeouts in `SessionTimes`.
  */
 import { constants } from 'node:crypto';
 import type { Server as HttpServer } from 'node:http';
@@ -134,7 +134,7 @@ export class Http2Server {
       await removeDeadSocket(path);
       await this.#listen({ path });
     }
-    // A failed accept (EMFILE) must not end the process.
+    // A failed accept (EMFILE) must not crash the process.
     this.#listener.on('error', () => {});
     // Start the timer last: if `listen` fails, a pending timer would keep the process alive.
     this.#scheduleSweep();
@@ -176,7 +176,7 @@ export class Http2Server {
    * connect again if the CAs or the lists have changed.
    */
   setSecureContext(options: TlsOptions): void {
-    if (!this.#tls) throw new HoldfastError('unsupported', 'this listener has no TLS');
+    if (!this.#tls) throw new HoldfastError('unsupported', "This listener doesn't use TLS.");
     this.#tls.setSecureContext(withOneHandshake(options));
     const before = this.#tlsOptions;
     this.#tlsOptions = options;

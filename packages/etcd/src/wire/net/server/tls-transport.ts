@@ -1,7 +1,7 @@
 /**
- * Schedules the encrypted input of a TLS connection. With a plain socket, Node.js would pass the bytes of all sockets
- * to TLS in one turn of the event loop, and a step of a handshake may take milliseconds. Key updates cost time, too, and
- * yield no data.
+ * Schedules a TLS connection's encrypted input. With a plain socket, Node.js would feed every
+ * socket's bytes to TLS in a single event loop turn, and each handshake step can take milliseconds.
+ * Key updates also take time without producing any data.
  */
 
 import { Socket } from 'node:net';
@@ -25,7 +25,7 @@ export class TlsTransport extends Socket {
   readonly #filter = new RenegotiationFilter();
   /** How many bytes may still arrive in the handshake. Infinite after it. */
   #allowedBytes = HANDSHAKE_BYTES_MAX;
-  /** Bytes that TLS has not received yet. The socket is paused meanwhile. */
+  /** Bytes that we haven't passed to TLS yet. The socket stays paused until we do. */
   #input: Uint8Array = EMPTY;
   #isScheduled = false;
 
@@ -35,7 +35,7 @@ export class TlsTransport extends Socket {
     this.#schedule = schedule;
     raw.on('data', (bytes) => {
       if (!this.#filter.admits(bytes)) {
-        this.destroy(new Error('the client does not speak TLS, or tries to renegotiate'));
+        this.destroy(new Error("The client isn't using TLS, or it tried to renegotiate."));
         return;
       }
       raw.pause();
@@ -70,7 +70,7 @@ export class TlsTransport extends Socket {
     this.#pushInput(length);
     this.#isScheduled = false;
     if (this.#allowedBytes > 0 || this.#input.length === 0) this.#continue();
-    else this.destroy(new Error('the certificates of the client are too long'));
+    else this.destroy(new Error("The client's certificate chain is too long."));
     return false;
   }
 
