@@ -146,7 +146,7 @@ describe('a grant at a guard', () => {
     for (const reader of [two, one])
       expect(String(await directory.withFence(reader, (dir) => dir.read('f')))).toBe('x');
     await expect(directory.withFence(one, (dir) => dir.write('f', 'y'))).rejects.toThrow(
-      'for reading',
+      'only allows reading',
     );
     const { kind, token } = one;
     for (const mode of [undefined, 'Read'] as never[]) {
@@ -158,7 +158,7 @@ describe('a grant at a guard', () => {
     const http = new HttpGuard(new MemoryMarks(), options);
     const request = { headers: { 'holdfast-token': String(token) } };
     await expect(http.withFence(request, async () => {}, { resource: 'report' })).rejects.toThrow(
-      'needs its mode',
+      'must include its mode',
     );
     await expect(directory.withFence(late, (dir) => dir.write('f', 'y'))).rejects.toMatchObject({
       code: 'stale-token',
@@ -280,7 +280,7 @@ describe('withLock', () => {
     async (kind) => {
       await using files = await open({ kind });
       await expect(files.withLock('a', () => {})).rejects.toThrow(
-        'call withFence(grant, callback)',
+        'call `withFence(grant, callback)`',
       );
     },
   );

@@ -45,7 +45,7 @@ const CONTROLS = {
     from: 'backendId?.startsWith(prefix)===true',
     to: 'false',
     tests: 'before.*(sold once|itself books)',
-    harm: /was here before/,
+    harm: /from a different lock backend/,
   },
 };
 

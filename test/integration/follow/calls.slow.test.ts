@@ -447,7 +447,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(holdfast.follow(undefined as never, () => {})).rejects.toMatchObject({
       code: 'invalid-token',
     });
-    await expect(holdfast.follow({ grant: text }, () => {})).rejects.toThrow('say which one');
+    await expect(holdfast.follow({ grant: text }, () => {})).rejects.toThrow(
+      'say which lock the callback',
+    );
     await expect(holdfast.follow(text, () => {}, { lock: shop.seat })).rejects.toMatchObject({
       code: 'invalid-argument',
     });

@@ -157,7 +157,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       );
       const error: Foreign = await outer.catch((thrown) => thrown);
       expect(`${error} ${error?.cause}`).toMatch(
-        /began before holdfast.follow|inside one of your own transactions/,
+        /began before `holdfast.follow`|inside one of your own transactions/,
       );
       expect(await shop.sales()).toEqual([]);
     });

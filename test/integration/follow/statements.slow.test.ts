@@ -346,7 +346,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
     const { holdfast, pool } = await shop.open();
     await expect(shop.followReplaced(holdfast, () => pool.query('table hidden'))).rejects.toThrow(
-      'within a transaction',
+      'inside a transaction',
     );
     await holdfast.follow(shop.seat, () => transact(pool, (tx) => tx.query('table hidden')));
     expect(await shop.sales()).toHaveLength(1);

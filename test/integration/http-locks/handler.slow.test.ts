@@ -109,7 +109,7 @@ test('only a program with the secret gets a lock', async () => {
   });
   expect(await acquire({ authorization })).toMatchObject({ grant: { lock: `shop/${name}` } });
   for (const bad of [undefined, '', 'short'])
-    expect(() => lockApiHandler(locks, { path: '/', secret: bad })).toThrow('16 or more');
+    expect(() => lockApiHandler(locks, { path: '/', secret: bad })).toThrow('at least 16');
 });
 
 test('the command needs a secret beyond loopback', async () => {

@@ -127,10 +127,10 @@ for (const [name, mount, target] of [
   test(`${name} needs a path, and a decision about access`, async () => {
     const locks = await openClient();
     for (const [options, remedy] of [
-      [undefined, 'pass secret or authorize'],
-      [{ path: '/holdfast' }, 'pass secret or authorize'],
-      [{ path: '/holdfast', authorize: undefined }, 'pass secret or authorize'],
-      [{ ...OPEN, secret: undefined }, '16 or more'],
+      [undefined, 'Pass `secret` or `authorize`'],
+      [{ path: '/holdfast' }, 'Pass `secret` or `authorize`'],
+      [{ path: '/holdfast', authorize: undefined }, 'Pass `secret` or `authorize`'],
+      [{ ...OPEN, secret: undefined }, 'at least 16'],
       [{ secret }, 'such as "/admin/locks"'],
       [{ secret, path: 'holdfast' }, 'such as "/admin/locks"'],
     ] as const)

@@ -218,8 +218,9 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
 /** Streams refuse with a line of text, which has no code. */
 function parseRefusal(line: string): Error {
   if (/stale: /.test(line)) return new HoldfastError('stale-token', line);
-  if (/the grant is of the backend/.test(line)) return new HoldfastError('backend-mismatch', line);
-  if (/the grant is of the/.test(line)) return new HoldfastError('wrong-lock', line);
+  if (/from a different lock backend/.test(line))
+    return new HoldfastError('backend-mismatch', line);
+  if (/the grant is for the/.test(line)) return new HoldfastError('wrong-lock', line);
   if (/is not a grant/.test(line)) return new HoldfastError('invalid-token', line);
   return new Error(line);
 }

@@ -1,4 +1,6 @@
-/** Runs the shipped suite on every guard, and on guards with planted faults, which must fail it. */
+/**
+ * Runs the public test suite on every guard, and on deliberately broken guards, which must fail it.
+ */
 
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';

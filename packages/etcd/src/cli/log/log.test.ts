@@ -123,7 +123,7 @@ describe('secrets', () => {
       token: 33n,
       mark: '34',
       holder: 'ann@host:17',
-      reason: 'stale: token 33 < mark 34',
+      reason: 'Stale fencing token 33: this resource has already seen token 34',
       url: 'http://127.0.0.1:2379',
       keyId: 'k1',
     };

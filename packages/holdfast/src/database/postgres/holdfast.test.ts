@@ -185,7 +185,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   it('needs the name of the lock for a received grant, and lets no reader write', async () => {
     const text = JSON.stringify(held('seat/1', 5));
     const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
-    await expect(guard.withFence(text, clear)).rejects.toThrow('say which one');
+    await expect(guard.withFence(text, clear)).rejects.toThrow('say which lock the callback');
     await guard.withFence([text], clear, { lock: 'seat/1' });
     const reader = { ...held('r', 5), kind: 'read-write-lock', mode: 'read' } as const;
     await expect(guard.withFence(reader, clear)).rejects.toThrow('read-only transaction');

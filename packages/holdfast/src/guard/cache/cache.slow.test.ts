@@ -51,7 +51,7 @@ async function startOrigin() {
   const state = {
     version: 1,
     isVersioned: true,
-    /** The pause before the headers of an answer. */
+    /** The delay before the response headers are sent. */
     delayMs: 0,
     /** The pause in the middle of an answer. */
     holdMs: 0,
@@ -222,7 +222,9 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
       const { origin, agent, get } = await setUp(kind);
       origin.state.version = 33;
       await agent.purge(held(34), '/page');
-      expect(await get()).toContain('the origin is at 33, the floor is 34');
+      expect(await get()).toContain(
+        'content with token 33, but this page was purged with token 34',
+      );
       origin.state.version = 34;
       expect(await get()).toBe('content 0034');
     },
@@ -317,7 +319,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
   });
 
   it.skipIf(!present)(
-    'does not cache an answer from before a second purge of a token',
+    "doesn't cache a response that predates a second purge with the same token",
     async () => {
       const { origin, agent, get, caches } = await setUp(kind);
       const { state } = origin;
@@ -354,7 +356,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
   });
 });
 
-it('purges of Varnish share a connection, also if its answers are long', async () => {
+it('Varnish purges share a connection, even if the responses are long', async () => {
   const connections = new Set<unknown>();
   const url = await listen(({ socket }, response) => {
     connections.add(socket);
@@ -372,7 +374,7 @@ it.each([302, 405, 503])('a purge that Varnish answers with %i has failed', asyn
   );
   await expect(varnishCache(url).purge('/page')).rejects.toMatchObject({
     code: 'unavailable',
-    message: `Varnish answered ${status} to a purge`,
+    message: `Varnish responded to a purge with status ${status}.`,
   });
 });
 
@@ -426,7 +428,7 @@ it.skipIf(!installed('nginx'))(
 );
 
 it.skipIf(!installed('nginx'))(
-  'nginx stores no page under an address that it has changed, and no intercepted error',
+  "nginx doesn't cache rewritten URLs or intercepted errors",
   async () => {
     let version = 1;
     const origin = await listen(({ url }, response) => {
@@ -459,7 +461,7 @@ it.skipIf(!installed('nginx'))(
   },
 );
 
-it('a cache is purged even if it does not answer the check', async () => {
+it("a cache is purged even if it doesn't respond to the check", async () => {
   const url = await listen((request) => request.socket.destroy());
   let purges = 0;
   const caches = [{ url, purge: async () => void purges++ }];
@@ -576,7 +578,7 @@ it('cannot be opened for a semaphore, whose permits would need a floor each', ()
     marks: 'unused',
     caches: [],
   } as const;
-  return expect(guardCache('http://127.0.0.1:1', options)).rejects.toThrow('cannot protect pages');
+  return expect(guardCache('http://127.0.0.1:1', options)).rejects.toThrow("can't protect pages");
 });
 
 it('answers paths that origins could read as another page, but lets no cache store them', async () => {
@@ -592,23 +594,23 @@ it('answers paths that origins could read as another page, but lets no cache sto
   for (const path of ['/a/../page', '/page;a/b', '/page%00', '/a+b', '//page']) {
     expect(await storedAs(path), path).toBe('no-store');
   }
-  await expect(agent.purge(held(2), '/a/../page')).rejects.toThrow('it needs no purge');
+  await expect(agent.purge(held(2), '/a/../page')).rejects.toThrow("doesn't need to be purged");
 });
 
-it('forwards the answer to a query, also if its content is older than a purge of the path', async () => {
+it('forwards the response to a query, even if its content predates a purge of the path', async () => {
   const origin = await listen((_, response) => response.setHeader('holdfast-token', '1').end('2'));
   const agent = startAgent({ origin, caches: [] });
   const url = await listen((request, response) => agent.serve(request, response));
   await agent.purge(held(2), '/news');
   const { status, headers } = await fetch(`${url}/news?page=2`);
   expect([status, headers.get('cache-control')]).toEqual([200, 'no-store']);
-  await expect(agent.purge(held(2), '/item?id=1')).rejects.toThrow('it has a query');
-  await expect(agent.purge(held(2), 'news')).rejects.toThrow('begin it with a slash');
-  await expect(agent.purge(held(2), '')).rejects.toThrow('begin it with a slash');
+  await expect(agent.purge(held(2), '/item?id=1')).rejects.toThrow('they have a query string');
+  await expect(agent.purge(held(2), 'news')).rejects.toThrow('must start with a slash');
+  await expect(agent.purge(held(2), '')).rejects.toThrow('must start with a slash');
   expect(await agent.floor('/item')).toBe(0);
 });
 
-it('forwards the answer to a change, also if its content is older than a purge', async () => {
+it('forwards the response to a write, even if its content predates a purge', async () => {
   const origin = await listen((_, response) =>
     response.setHeader('holdfast-token', '1').end('saved'),
   );

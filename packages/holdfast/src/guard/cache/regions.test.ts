@@ -136,7 +136,7 @@ it('purges a page after a newer holder of the same lock has purged another one',
 
 it('refuses a region without caches, of which it could report none', async () => {
   const region = { name: 'east', url: 'http://127.0.0.1:1', caches: [] };
-  await expect(purgeRegions(GRANT, '/page', [region])).rejects.toThrow('name those of the region');
+  await expect(purgeRegions(GRANT, '/page', [region])).rejects.toThrow("doesn't list any caches");
 });
 
 it('purges the page "/", whose lock has a fixed name', async () => {
@@ -157,7 +157,7 @@ it('takes only the answer of an agent for a confirmation or a refusal', async ()
   expect(await purge('/other')).toMatchObject([{ error: { code: 'unavailable' } }]);
 });
 
-it('ends while an agent does not answer', async () => {
+it("finishes even if an agent doesn't respond", async () => {
   const url = await listening(createServer(), closing);
   const region = { name: 'east', url, caches: ['a'] };
   expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout: 50 })).toHaveLength(1);
@@ -231,7 +231,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
-  await expect(cutOff.purge(GRANT, '/a/../page')).rejects.toThrow(/needs no purge/);
+  await expect(cutOff.purge(GRANT, '/a/../page')).rejects.toThrow(/doesn't need to be purged/);
   expect(await cutOff.retry()).toEqual([]);
   const unconfirmed = await cutOff.purge(GRANT, '/page', { waitTimeout: 1 });
   expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);

@@ -58,7 +58,7 @@ describe('a fenced directory', () => {
     await guard.close();
   });
 
-  it('refuses the late write of a client that was paused while its lease expired', async () => {
+  it('rejects a stale write from a client that was paused while its lease expired', async () => {
     const one = await guardFiles(root, { lock: 'r' });
     const two = await guardFiles(root, { lock: 'r' });
     await one.withFence(held(33), (dir) => dir.write('file', 'from client 1'));
@@ -157,7 +157,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await expect(
       directory.withFence(held(1), (dir) => dir.write('.holdfast-2', '')),
-    ).rejects.toThrow('is not the name');
+    ).rejects.toThrow("isn't a valid name");
   });
 
   it('is the same when it is named by a URL', async () => {
@@ -345,7 +345,7 @@ describe('a fenced directory', () => {
     });
   });
 
-  it('admits a grant without a write, and then refuses older holders', async () => {
+  it('accepts a grant without a write, and then rejects older holders', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(5), (dir) => dir.write('f', 'x'));
     await directory.fence(held(6));
@@ -468,7 +468,7 @@ describe('a fenced directory', () => {
     }
   });
 
-  it('leaves a token unused whose commit was undone, and refuses older ones', async () => {
+  it("doesn't use up a token whose commit was rolled back, but rejects older tokens", async () => {
     let isBlocked = false;
     const onStep = (step: FileStep): void => {
       // No file can replace this folder.
@@ -529,7 +529,7 @@ describe('a fenced directory', () => {
     await expect(directory.withFence(held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject({
       code: 'storage-failed',
       outcome: 'rejected',
-      message: expect.stringMatching(/b could not be changed.*tries again.*delete .*\.holdfast$/),
+      message: expect.stringMatching(/try again.*delete .*\.holdfast\. .*Couldn't change b:/),
     });
     rmdirSync(join(root, 'b'));
     await directory.withFence(held(2), (dir) => dir.write('c', 'y'));
@@ -578,14 +578,14 @@ describe('a fenced directory', () => {
       const write = directory.withFence({ lock: `d/${name}`, token: 1 }, (dir) =>
         dir.write(name, 'x'),
       );
-      await expect(write, name).rejects.toThrow('this disk ignores case');
+      await expect(write, name).rejects.toThrow('This disk ignores case');
     }
     for (const name of ['a', 'οδος', 's', 'ss', 'é']) {
       await directory.withFence({ lock: `d/${name}`, token: 1 }, (dir) => dir.write(name, 'x'));
     }
   });
 
-  it('refuses a commit that names a file twice, also in another letter case or encoding', async () => {
+  it('rejects a commit that names a file twice, even with different case or encoding', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     for (const [from, to] of [
       ['readme.md', 'readme.md'],
@@ -617,10 +617,10 @@ describe('a fenced directory', () => {
     await using outer = await guardFiles(root, { lock: 'data' });
     await using inner = await guardFiles(join(root, 'eu'), { lock: 'data' });
     await inner.withFence(held(6, 'data'), (dir) => dir.write('42', 'from 6'));
-    // A container that mounts only `eu` has no other guard than this one.
+    // In a container that only mounts `eu`, this would be the only guard.
     await expect(
       outer.withFence(held(7, 'data'), (dir) => dir.write('eu/42', 'x')),
-    ).rejects.toThrow('a guard of its own');
+    ).rejects.toThrow('needs its own guard');
     await expect(
       inner.withFence(held(5, 'data'), (dir) => dir.write('42', 'from 5')),
     ).rejects.toThrow('Stale fencing token');

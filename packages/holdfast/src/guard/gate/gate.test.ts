@@ -1,4 +1,4 @@
-/** What a gate does beyond the common cases of `../suite.slow.test.ts`. */
+/** Tests gate behavior that the shared cases in `../suite.slow.test.ts` don't cover. */
 import { expect, test, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { type GateHandle, openGate } from './gate.ts';

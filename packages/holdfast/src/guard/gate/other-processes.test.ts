@@ -117,7 +117,7 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('are aborted together with those of this process, also if another guard has raised the mark', async () => {
+  it('are aborted along with local operations, even if another guard advanced the mark', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100 });
     const other = await start(HOLDER);
@@ -249,14 +249,16 @@ describe('operations in several processes', () => {
     (await turnstile.enterLocks({ ...grant, token: 35 })).leave();
     second.ensure();
     second.leave();
-    await expect(turnstile.enter(grant, 'r')).rejects.toThrow('for reading');
+    await expect(turnstile.enter(grant, 'r')).rejects.toThrow('only allows reading');
     const writer = turnstile.enter({ ...grant, mode: 'write', token: 36 }, 'r');
     await expect(writer).rejects.toMatchObject({ code: 'conflict' });
   });
 
   it('are awaited while this process cannot connect', () => {
     const other = new RemoteOperation(join(root, 'missing'), 'r_33_1-a-0_1');
-    expect(other.description).toBe('process 1, which shares the marks, does not answer');
+    expect(other.description).toBe(
+      "Process 1, which shares this guard's high-water marks, isn't responding",
+    );
     other.close();
   });
 

@@ -170,7 +170,9 @@ describe('the turnstile', () => {
     await expect(newer).rejects.toMatchObject({
       code: 'conflict',
       outcome: 'rejected',
-      message: expect.stringMatching(/token 33 on "r" is still running, since 2025-.*: try again/),
+      message: expect.stringMatching(
+        /token 33 on "r" is still running \(since 2025-.*\)\. Try again/,
+      ),
     });
     older.leave();
     await turnstile.enter(held(34), 'r');
@@ -197,7 +199,7 @@ describe('the turnstile', () => {
     const { ensure, leave } = await turnstile.enter(held(33), 'r');
     ensure();
     leave();
-    expect(ensure).toThrow('the guarded work on "r" has already ended: await all of its steps');
+    expect(ensure).toThrow('The callback for "r" has already finished. Await all of its steps');
   });
 
   it('does not use up a single-use token that was refused because of older operations', async () => {

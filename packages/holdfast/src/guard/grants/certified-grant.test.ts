@@ -1,4 +1,4 @@
-/** The file guard with witnesses, and the guards that refuse them. */
+/** Tests the file guard with witnesses, and the guards that don't support witnesses. */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
@@ -108,7 +108,7 @@ test('the first certified grant closes a directory to guards without witnesses',
   await plain.withLock('a', async (files) => {
     await write(files);
     await guard.withLock('b', () => {});
-    await expect(write(files)).rejects.toThrow('witnesses-all has certified');
+    await expect(write(files)).rejects.toThrow('certified by witnesses-all');
   });
   await guard.withLock('a', write);
 });

@@ -1,4 +1,4 @@
-/** Guards of one resource that were opened for different locks, on one store. */
+/** Tests guards that share a resource and a mark store, but were opened with different locks. */
 
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -76,9 +76,9 @@ function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
     await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 5 });
     const other = act({}, { lock: 'printer', token: 9 });
     await expect(other).rejects.toThrow(
-      /protected by the lock "office\/printer", .* opened for the lock "printer": open all guards/,
+      /protected by the lock "office\/printer", .* opened for the lock "printer"\. Use the same lock/,
     );
-    // The token of the refused grant has not raised the mark.
+    // The rejected grant didn't advance the high-water mark.
     await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 6 });
     await act({ lock: 'office/printer' }, { lock: 'office/printer', token: 6 });
   });
@@ -88,7 +88,7 @@ function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
     const lock = { lock: 'printer', token: 7 };
     const one = start();
     const first = one({ kind: 'semaphore' }, permit);
-    if (hasOneClient) return await expect(first).rejects.toThrow('a semaphore cannot protect');
+    if (hasOneClient) return await expect(first).rejects.toThrow("A semaphore can't protect");
     await first;
     await one({ kind: 'semaphore' }, { ...permit, slot: 0, token: 6 });
     await expect(one({}, lock)).rejects.toThrow('protected by the semaphore "printer"');
@@ -98,7 +98,7 @@ function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
     const act = start();
     const show = (backendId: string) => act({}, { lock: 'printer', token: 5, backendId });
     await show('a');
-    await expect(show('b')).rejects.toThrow('their tokens cannot be compared');
+    await expect(show('b')).rejects.toThrow("their tokens can't be compared");
     await show('a');
   });
 }
@@ -125,9 +125,13 @@ it('a permit is refused if a lock was declared before', async () => {
 
 it('a placeholder that no guard knows is refused', async () => {
   const options = { lock: 'orders/{id}' };
-  expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('{id} in "orders/{id}"');
-  expect(() => new HttpGuard(new MemoryMarks(), { lock: `orders/\${name}` })).toThrow('not known');
-  await expect(guardFiles(join(root, 'files'), options)).rejects.toThrow('write {name}');
+  expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow(
+    '{id} in the lock pattern "orders/{id}"',
+  );
+  expect(() => new HttpGuard(new MemoryMarks(), { lock: `orders/\${name}` })).toThrow(
+    'Unknown placeholder',
+  );
+  await expect(guardFiles(join(root, 'files'), options)).rejects.toThrow('Use {name}');
   expect(existsSync(join(root, 'files'))).toBe(false);
 });
 

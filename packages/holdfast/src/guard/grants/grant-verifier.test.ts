@@ -31,7 +31,7 @@ describe('a verifier that requires signed tokens', () => {
 
   it('refuses an invented token of 2^52, and still admits real ones', async () => {
     await expect(verifier.verify(held(2 ** 52), { resource: 'orders/42' })).rejects.toThrow(
-      'only signed tokens',
+      'only accepts signed tokens',
     );
     await expect(
       verifier.verify(
@@ -118,7 +118,7 @@ describe('a verifier', () => {
     expect(await enter(live, 'halls/{name}')).toBe('wrong-lock');
   });
 
-  it('names the holder that raised the mark', async () => {
+  it('names the holder that advanced the high-water mark', async () => {
     const verifier = new GrantVerifier('test', {});
     const stale = (await verifier.verify(held(33), { resource: 'r' }))[0];
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
@@ -137,7 +137,7 @@ describe('a verifier', () => {
     const fail = (): never => {
       throw new Error('metrics are down');
     };
-    // An unhandled rejection would end the process, and fails the test.
+    // An unhandled rejection would crash a real process, and would fail this test.
     for (const onAccept of [fail, async () => fail()]) {
       const verifier = new GrantVerifier('test', { onAccept });
       verifier.reportAccepted((await verifier.verify(held(1), { resource: 'r' }))[0]);
@@ -198,7 +198,7 @@ describe('a verifier', () => {
       verifier.verify(signToken(keys, claims), { resource: 'orders/42' }),
     ).rejects.toThrow('no keys');
     await expect(verifier.verify(held(1), { resource: '' })).rejects.toThrow(
-      'the name of a resource has 1 to',
+      'A resource name must have 1 to',
     );
   });
 });

@@ -54,37 +54,47 @@ test.each<[string, string, () => unknown]>([
 });
 
 test.each(Object.entries(GUARDS))('%s: an unknown kind of lock is refused', async (_name, open) => {
-  const message = expect.stringContaining(`kind: expected lock, read-write-lock, semaphore`);
+  const message = expect.stringContaining(
+    '`kind` option must be one of lock, read-write-lock, semaphore',
+  );
   const refusal = { code: 'invalid-argument', message };
   await expect((async () => open({ kind: 'readwrite-lock' }))()).rejects.toMatchObject(refusal);
 });
 
 test.each([
-  ['a route without a resource', 'expected the name of a resource', () => proxy({})],
-  ['a method as text', 'methods: expected a list', () => proxy({ resource: 'a', methods: 'PUT' })],
-  ['a path as text', 'path: expected a regular', () => proxy({ resource: 'a', path: '/a' })],
-  ['a mistyped rule of a route', 'rule: expected', () => proxy({ resource: 'a', rule: 'once' })],
+  ['a route without a resource', "isn't a valid resource name", () => proxy({})],
+  [
+    'a method as text',
+    '`methods` must be an array',
+    () => proxy({ resource: 'a', methods: 'PUT' }),
+  ],
+  ['a path as text', '`path` must be a regular', () => proxy({ resource: 'a', path: '/a' })],
+  [
+    'a mistyped rule of a route',
+    '`rule` option must be',
+    () => proxy({ resource: 'a', rule: 'once' }),
+  ],
 ])('an HTTP guard refuses %s', async (_what, problem, open) => {
   await expect(open()).rejects.toThrow(problem);
 });
 
 test.each<[string, () => unknown]>([
-  ['marks:', () => guardHttp({} as never)],
-  ['marks:', () => GUARDS.proxy!({ marks: undefined })],
-  ['marks:', () => GUARDS.stream!({ marks: undefined })],
-  ['marks:', () => GUARDS.cache!({ marks: undefined })],
-  ['markRetention is not', () => GUARDS.stream!({ markRetention: '30d' })],
-  ['markRetention is not', () => GUARDS.cache!({ markRetention: '30d' })],
-  ['resource:', () => GUARDS.stream!({ resource: undefined })],
-  ['device:', () => guardStream(new Writable() as never, { marks, resource: 'a' })],
-  ['caches:', () => GUARDS.cache!({ caches: ['http://a'] })],
-  ['store.url:', () => guardObjects({ url: 's3://bucket' }, { lock: 'a' })],
+  ['`marks` must be', () => guardHttp({} as never)],
+  ['`marks` must be', () => GUARDS.proxy!({ marks: undefined })],
+  ['`marks` must be', () => GUARDS.stream!({ marks: undefined })],
+  ['`marks` must be', () => GUARDS.cache!({ marks: undefined })],
+  ["doesn't support `markRetention`", () => GUARDS.stream!({ markRetention: '30d' })],
+  ["doesn't support `markRetention`", () => GUARDS.cache!({ markRetention: '30d' })],
+  ['`resource` option', () => GUARDS.stream!({ resource: undefined })],
+  ['`device` argument', () => guardStream(new Writable() as never, { marks, resource: 'a' })],
+  ['`caches` must be', () => GUARDS.cache!({ caches: ['http://a'] })],
+  ['`store.url` must be', () => guardObjects({ url: 's3://bucket' }, { lock: 'a' })],
   [
     'secretAccessKey',
     () => guardObjects({ ...store, accessKeyId: 'a', region: 'b' }, { lock: 'a' }),
   ],
-  ['leave out markRetention', () => GUARDS.object!({ markRetention: '1d' })],
-  ['a lock for each name', () => GUARDS.file!({ markRetention: '1d' })],
+  ['Remove the `markRetention` option', () => GUARDS.object!({ markRetention: '1d' })],
+  ['a separate lock for each name', () => GUARDS.file!({ markRetention: '1d' })],
 ])('a wrong argument is refused when the guard is made: %s', async (problem, open) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(problem) };
   await expect((async () => open())()).rejects.toMatchObject(refusal);

@@ -1,4 +1,4 @@
-/** Handlers of the real frameworks that make their changes in `guard.withFence`. */
+/** Tests `guard.withFence` in request handlers, using the real frameworks. */
 
 import { once } from 'node:events';
 import { createWriteStream } from 'node:fs';
@@ -193,7 +193,7 @@ it.each(['Express', 'Fastify'])('%s answers other errors as before', async (kind
 
 type Handle = (save: () => Promise<void>, response: ServerResponse) => Promise<unknown>;
 
-/** Starts a change under token 33 that lasts until `finish()`. Its client leaves meanwhile. */
+/** Starts a write with token 33 that runs until `finish()`, and disconnects its client. */
 async function leaveDuring(handle: Handle) {
   const [begun, finished] = [deferred<void>(), deferred<void>()];
   const stored: string[] = [];
@@ -323,14 +323,14 @@ describe('withFence', () => {
       Reflect.apply(HttpGuard.prototype.withFence, newGuard(), args);
     const work = async (): Promise<void> => {};
     for (const [args, problem] of [
-      [[request], 'expected a function, got undefined: write guard.withFence('],
+      [[request], 'must be a function, but got undefined. Call `guard.withFence('],
       [
         [request, () => {}, { resource: 'r' }],
-        'the function returned no promise: write guard.withFence(',
+        "The callback didn't return a promise. Call `guard.withFence(",
       ],
-      [[{ raw: request }, work, { resource: 'r' }], 'with Hono, write `c.req.raw`'],
+      [[{ raw: request }, work, { resource: 'r' }], 'using Hono, pass `c.req.raw`'],
       [[request, work, { resource: 'releases/undefined' }], 'a route parameter is missing'],
-      [[request, work, { resource: 'r', rule: 'once' }], "rule: expected 'reusable'"],
+      [[request, work, { resource: 'r', rule: 'once' }], "`rule` option must be 'reusable'"],
       [[request, work, { resource: 'r', single: true }], 'Unknown option "single"'],
     ] as const) {
       await expect(run(...args)).rejects.toMatchObject({
@@ -401,7 +401,7 @@ describe('withFence', () => {
     await older;
   });
 
-  it('says that the outcome is unknown when it refuses a step after work has begun', async () => {
+  it('reports an unknown outcome when it rejects a step after the callback has started', async () => {
     const guard = newGuard({ drain: 0 });
     const marks = new MemoryMarks();
     const other = new HttpGuard(marks);

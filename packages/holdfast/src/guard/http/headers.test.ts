@@ -9,13 +9,13 @@ function requestWith(headers: object): IncomingMessage {
 
 it('refuses a request with so many headers that Node.js may have left some out', () => {
   const headers = Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`h${i}`, '']));
-  expect(() => forwardedRequest(requestWith(headers))).toThrow('1000 headers or more');
+  expect(() => forwardedRequest(requestWith(headers))).toThrow('too many headers (1000 or more)');
 });
 
 it('refuses a request without `Host` in HTTP/1.1, but not in HTTP/1.0', () => {
   const forward = (httpVersion: string, headers: object) => () =>
     forwardedRequest(Object.assign(requestWith(headers), { httpVersion }));
-  expect(forward('1.1', {})).toThrow('`Host` is missing');
+  expect(forward('1.1', {})).toThrow('`Host` header is missing');
   expect(forward('1.1', { host: 'shop.example' })).not.toThrow();
   expect(forward('1.0', {})).not.toThrow();
 });
@@ -39,9 +39,9 @@ it('drops headers that replace the method or the path, and all names with unders
 it('refuses a host that would replace the path when a service builds its URL', () => {
   const forward = (headers: object) => () => forwardedRequest(requestWith(headers));
   for (const host of ['a/orders/42?', 'a\\orders', 'a#', 'u@a', '']) {
-    expect(forward({ host })).toThrow('`host` is not valid');
-    expect(forward({ 'x-forwarded-host': host })).toThrow('is not valid');
+    expect(forward({ host })).toThrow('`host` header is invalid');
+    expect(forward({ 'x-forwarded-host': host })).toThrow('header is invalid');
   }
-  expect(forward({ 'x-forwarded-proto': 'http://a/orders/42?' })).toThrow('is not valid');
+  expect(forward({ 'x-forwarded-proto': 'http://a/orders/42?' })).toThrow('header is invalid');
   for (const host of ['a.example', 'a_1:8080', '[::1]:80']) expect(forward({ host })).not.toThrow();
 });

@@ -1,4 +1,4 @@
-/** Requests that a client sends on one connection without waiting for the answers before theirs. */
+/** Tests HTTP pipelining, where a client sends requests without waiting for earlier responses. */
 
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
@@ -33,7 +33,7 @@ const post = async (url: string, token: string): Promise<number> =>
 
 const guard = (): Turnstile => new Turnstile(new MemoryMarks(), { drain: 50, abortTimeout: 1_000 });
 
-it('a client that leaves with a request in the queue keeps no newer token out', async () => {
+it("a client that disconnects with a queued request doesn't block a newer holder", async () => {
   const begun = deferred<void>();
   // Answers only the newer token.
   const service = createServer((request, response) => {

@@ -1,4 +1,4 @@
-/** The conversion between errors and HTTP answers, for errors and answers that are not the guard's. */
+/** Tests converting errors and HTTP responses that didn't come from a guard. */
 import { expect, it } from 'vitest';
 import { HoldfastError } from '../../model/errors.ts';
 import { problemOf, rejectionOf } from './problems.ts';

@@ -1,4 +1,4 @@
-/** The decisions of the reverse proxy, and what it forwards. */
+/** Tests which requests the reverse proxy accepts, and what it forwards. */
 
 import { once } from 'node:events';
 import {
@@ -154,7 +154,7 @@ it('a lock that protects all resources also protects the one with its own name',
   await expect(enter('tags/latest', 5)).rejects.toMatchObject({ code: 'stale-token' });
 });
 
-describe('requests under way when a newer token comes', () => {
+describe('requests in flight when a newer token arrives', () => {
   it('are cut off until the service has received all of them', async () => {
     const effects: string[] = [];
     const upstream = await listen(createServer(service(effects)));

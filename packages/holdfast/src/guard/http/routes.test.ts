@@ -1,9 +1,9 @@
-/** The resources that a proxy finds by the method and path of a request. */
+/** Tests how the proxy maps a request's method and path to a resource. */
 import type { IncomingMessage } from 'node:http';
 import { describe, expect, it } from 'vitest';
 import { type HttpRoute, RouteTable } from './routes.ts';
 
-const AMBIGUOUS = /can be read in several ways/;
+const AMBIGUOUS = /is ambiguous/;
 
 describe('the routes of a proxy', () => {
   const table = new RouteTable(
@@ -89,7 +89,7 @@ describe('the routes of a proxy', () => {
         ?.resource;
     const alias = '/index.php/orders/42';
     expect(() => find('PUT', alias, [orders])).toThrow(
-      `no route is for this method and the path "${alias}"`,
+      `No route matches this method and the path "${alias}"`,
     );
     expect(find('PUT', '/orders/42', [orders])).toBe('42');
     expect(find('GET', alias, [orders])).toBeUndefined();
@@ -119,7 +119,7 @@ describe('the routes of a proxy', () => {
     expect(() => find(/^\/([^/]+)/)).toThrow(AMBIGUOUS);
   });
 
-  it('refuse a request that overwrites another resource than that of its path', () => {
+  it('reject a request whose path and destination are different resources', () => {
     const find = (routes: RouteTable, url: string, destination: string): string | undefined => {
       const request: unknown = { method: 'COPY', url, headers: { destination } };
       return routes.find(request as IncomingMessage)?.resource;
@@ -127,7 +127,7 @@ describe('the routes of a proxy', () => {
     const copy = (url: string, destination: string) => find(table, url, destination);
     expect(copy('/a', 'http://host/b')).toBe('r');
     expect(() => copy('/a', '/orders/42')).toThrow(
-      'to "r", and its header Destination to "orders/42"',
+      'to "r", but its Destination header maps to "orders/42"',
     );
     const open = new RouteTable([{ path: /^\/tmp/, resource: false }], 'r');
     expect(() => find(open, '/tmp/a', '/b')).toThrow('to no resource');

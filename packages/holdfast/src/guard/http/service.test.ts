@@ -1,4 +1,4 @@
-/** A holder's `fetch` against a handler and a proxy, through the public interface. */
+/** Tests `guardedService` against a handler and a proxy, through the public API. */
 
 import { createServer, type IncomingMessage, type RequestListener } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -81,11 +81,7 @@ describe.each<[string, typeof inHandler]>([
   ],
 ])('%s', (_name, start) => {
   it.each([
-    [
-      'refuses a stale write between the read and the write of the next holder',
-      true,
-      'stale-token',
-    ],
+    ["rejects a stale write between the next holder's read and write", true, 'stale-token'],
     ['control: loses that write if the next holder reads without its grant', false, 'acknowledged'],
   ])('%s', async (_name, isFenced, outcome) => {
     const url = await start(storage());
@@ -111,7 +107,7 @@ describe.each<[string, typeof inHandler]>([
     expect(await read(plain)).toBe('B');
   });
 
-  it('lets a read wait for a write of the previous holder that has begun', async () => {
+  it("makes a read wait for the previous holder's in-flight write", async () => {
     const begun = deferred<void>();
     const slow = storage(() => {
       begun.resolve();
@@ -177,7 +173,7 @@ describe.each<[string, typeof inHandler]>([
     expect(await service.withFence(held(7), read)).toBe('A');
   });
 
-  it('gets a signed token from a holder with the option `sendSignedTokens`', async () => {
+  it('gets a signed token from a holder that sets `sendSignedTokens`', async () => {
     const keys = signerKeySet([generateSigningKey('k')]);
     const url = await start(storage(), { signedTokens: { keys, required: true } });
     const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };

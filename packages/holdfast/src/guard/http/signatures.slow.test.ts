@@ -110,7 +110,7 @@ async function start({ isThreshold = false } = {}) {
 }
 
 test.each([false, true])(
-  'a signed request passes once, also after a restart (threshold form: %s)',
+  'a signed request is accepted only once, even after a restart (threshold form: %s)',
   async (isThreshold) => {
     const { guard, open, sign } = await start({ isThreshold });
     const [first, second] = [await sign(), await sign()];
@@ -141,7 +141,7 @@ test('no grant, number, certificate or signature by another key opens the guard'
   expect(await send(guard, await sign(other), 'b')).toBe('paid');
 });
 
-test('an altered or redirected request is refused, and does not use up its number', async () => {
+test("an altered or redirected request is rejected, and doesn't use up its sequence number", async () => {
   const { guard, open, sign } = await start();
   const request = await sign();
   const input = request.headers.get('signature-input')!;
@@ -278,7 +278,7 @@ test('a request that waits for an earlier holder has used its number, and no lon
   expect((await Promise.all(copies)).sort()).toEqual([REPEATED, 'paid']);
 });
 
-test('a revoked holder is refused, and the refusal is reported', async () => {
+test('a revoked holder is rejected, and the rejection is reported', async () => {
   const { open, sign, group } = await start();
   const reported: string[] = [];
   const witnesses = group.open(undefined, group.policy.replace(/holder alice.*/, ''));
@@ -301,18 +301,22 @@ test('a guard without witnesses admits replays, but nothing once its marks were 
   expect([await show(grant), await show(grant)]).toEqual(['done', 'done']);
   expect(await send(guard, await sign())).toBe('paid');
   for (const text of [grant, grant.token + 1])
-    await expect(show(text)).rejects.toThrow('witnesses-all has certified');
+    await expect(show(text)).rejects.toThrow('certified by witnesses-all');
 });
 
 test('unsafe options are refused', async () => {
   const { open, group, grant } = await start();
   const witnesses = group.open('alice');
   await expect(open({ origin: undefined })).rejects.toThrow('origin');
-  await expect(open({ witnesses: undefined })).rejects.toThrow('need the option');
+  await expect(open({ witnesses: undefined })).rejects.toThrow('require the `witnesses` option');
   await expect(open({ kind: 'semaphore' })).rejects.toThrow('plain locks');
-  await expect(guardedService('http://127.0.0.1.example', { witnesses })).rejects.toThrow('https');
+  await expect(guardedService('http://127.0.0.1.example', { witnesses })).rejects.toThrow(
+    'Use HTTPS',
+  );
   const service = await guardedService(ORIGIN, { witnesses });
-  await expect(service.withFence(`${grant}`, () => {})).rejects.toThrow('not its text');
+  await expect(service.withFence(`${grant}`, () => {})).rejects.toThrow(
+    'instead of its string form',
+  );
 });
 
 type Framework = (guard: HttpGuard) => Promise<RequestListener>;
@@ -368,7 +372,7 @@ async function serve(framework: Framework) {
 }
 
 test.each(Object.entries(FRAMEWORKS))(
-  '%s: the work gets only a signed body within the limit',
+  '%s: the callback only gets a body that is signed and within the limit',
   async (_, framework) => {
     await (await serve(framework)).withLock(resource, async (fetch) => {
       await expect(fetch('/shop/altered', JSON_PUT)).rejects.toMatchObject({
@@ -390,6 +394,6 @@ test.each(Object.entries(FRAMEWORKS))(
 test('a body that a parser has consumed is refused with advice', async () => {
   const service = await serve(inExpress(express.json()));
   await expect(service.withLock(resource, (fetch) => fetch('/shop/b', JSON_PUT))).rejects.toThrow(
-    'use no parser',
+    'Turn off body parsing',
   );
 });

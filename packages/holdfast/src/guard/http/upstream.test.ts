@@ -1,4 +1,4 @@
-/** The connections of the reverse proxy to its service. */
+/** Tests the reverse proxy's connections to its upstream service. */
 
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
@@ -58,7 +58,7 @@ const post = (url: string, token: string, body: string): Promise<Response> =>
 
 it('refuses the address of a service with a path, which it would not use', () => {
   const open = () => proxyServer(guard(), { upstream: 'http://127.0.0.1:80/app' });
-  expect(open).toThrow('give only http://127.0.0.1');
+  expect(open).toThrow('Use only http://127.0.0.1');
 });
 
 it('waits for the service after it has closed, although the client has disconnected', async () => {
@@ -166,7 +166,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
   });
 
   it.skipIf(process.platform !== 'linux')(
-    'its connection outlasts a short failure, but not a restart of the machine',
+    'its connection survives a short outage, but not a reboot',
     async () => {
       const { port } = await begin({}, 100_000);
       // By default Node.js would begin keep-alive probes after 1 s, or not at all, and give up 10 s later.
@@ -281,7 +281,7 @@ it('a body is never the next request of a service that does not read it', async 
   expect(seen).toHaveLength(6);
 });
 
-it('each request has a connection of its own, which may have a login or be closed by the service', async () => {
+it('each request gets its own connection, which the service can authenticate or close', async () => {
   const connections = new Set<Socket>();
   const service = createServer(({ socket }, response) => {
     connections.add(socket);
@@ -325,7 +325,7 @@ it('passes on the answer of a service that closes the connection before it has r
   expect((await post(url, '2', 'x')).status).toBe(413);
 });
 
-it('asks for the certificate of the service, not for that of the name in `Host`', async () => {
+it("verifies the certificate against the service's hostname instead of `Host`", async () => {
   const names: string[] = [];
   const service = createTlsServer({
     SNICallback: (name, answer) => {

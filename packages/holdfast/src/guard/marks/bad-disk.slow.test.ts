@@ -1,4 +1,4 @@
-/** Marks on a disk with failing writes and syncs. No mark that has admitted a token may be lost. */
+/** Tests that failed disk writes and syncs never lose the high-water mark for an accepted token. */
 
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -9,7 +9,7 @@ import { bundled } from '../../../../../scripts/bundled.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
 import { FileMarks } from './mark-store.ts';
 
-/** Raises a mark to each of the given tokens, and prints the results. */
+/** Advances a mark to each of the given tokens, and prints the results. */
 const PROGRAM = `
 const [, module, directory, ...tokens] = process.argv;
 const { FileMarks } = await import(module);

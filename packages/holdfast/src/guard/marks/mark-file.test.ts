@@ -64,7 +64,7 @@ test('outdated lines do not count as its size, and are removed when they are mor
   rmSync(root, { recursive: true });
 });
 
-test('a file is read before the lock is taken, and afterwards only what is new', async () => {
+test('reads the file before taking the lock, and only new lines afterward', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader] = [new MarkFile(root), new MarkFile(root)];
   const large = 'x'.repeat(100_000);
@@ -106,9 +106,9 @@ test.runIf(existsSync('/proc/self/fd'))(
 test.each([
   ['deleted', 'refresh'],
   ['deleted', 'commit'],
-  ['shorter', 'refresh'],
-  ['shorter', 'commit'],
-])('a file that is %s at a %s stays damaged, also if it comes back', async (damage, step) => {
+  ['truncated', 'refresh'],
+  ['truncated', 'commit'],
+])('a file that is %s before a %s stays corrupt, even if it is restored', async (damage, step) => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, path] = [new MarkFile(root), join(root, 'marks')];
   await file.commit([['mark', 1]]);
@@ -159,7 +159,7 @@ function openFiles(): string[] {
     try {
       return readlinkSync(join(folder, fd));
     } catch {
-      return []; // It was closed meanwhile.
+      return []; // It was closed in the meantime.
     }
   });
 }

@@ -126,7 +126,7 @@ describe('stored marks', () => {
     }
   });
 
-  it('pin one backend ID, also for new names', async () => {
+  it('pin one backend ID, even for new names', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const onReject = vi.fn();
       const raise = (backendId: string, name: string) =>
@@ -307,13 +307,13 @@ describe('a file of marks', () => {
     expect(await markIn(root)).toBe(35);
   });
 
-  it('is reported as damaged when any bit has changed, also in the last line', async () => {
+  it('is reported as corrupt when any bit has changed, even in the last line', async () => {
     const { root, file, text } = await raised();
     for (let i = text.length - 1; i >= 0; i -= 3) {
       const bytes = Buffer.from(text);
       bytes[i]! ^= 1 << (i % 7);
       writeFileSync(file, bytes);
-      await expect(markIn(root)).rejects.toThrow(/damaged|upgrade/);
+      await expect(markIn(root)).rejects.toThrow(/corrupt|Upgrade/);
     }
   });
 

@@ -21,7 +21,7 @@ export async function beginReplacement(draft: string, path: string): Promise<voi
   await retryWhileBusy(() => unlessMissing(() => renameSync(path, retired)));
 }
 
-/** Does nothing unless a replacement has begun. */
+/** Does nothing unless a replacement is in progress. */
 export async function finishReplacement(path: string): Promise<void> {
   if (statSync(path, { throwIfNoEntry: false })) return;
   await retryWhileBusy(() => unlessMissing(() => renameSync(`${path}.ready`, path)));

@@ -52,7 +52,7 @@ test('a transaction that continues after its sync has failed neither hides nor e
     put('later', 10);
     vi.spyOn(sync, 'before').mockRejectedValueOnce(new Error('EIO'));
     await store().catch(() => {});
-    expect(() => get('earlier')).toThrow('could not be stored');
+    expect(() => get('earlier')).toThrow("Couldn't store");
     meanwhile = readEarlier();
   });
   await expect(transaction).rejects.toMatchObject({ code: 'storage-failed' });

@@ -9,7 +9,7 @@ test('the window admits what a set of all numbers admits, unless it is 1,024 beh
   let used: UsedNumbers | undefined;
   for (const number of [...scattered, far, 1, far - 1_024, far - 1_023, far - 1_023, far]) {
     if (seen.has(number) || number <= Math.max(...seen) - 1_024) {
-      expect(() => addNumber(grant, number, used)).toThrow('has come before');
+      expect(() => addNumber(grant, number, used)).toThrow('was already received');
       continue;
     }
     used = addNumber(grant, number, used);

@@ -41,7 +41,7 @@ test('all variables that name the database lead to the proxy, and no others', ()
   });
 });
 
-test('DATABASE_URL leads to the proxy, also if it named a pooler', () => {
+test('DATABASE_URL points to the proxy, even if it pointed to a pooler', () => {
   const env = { DATABASE_URL: 'postgres://app@pooler:6432/pool' };
   const changes = environmentThroughProxy(env, new URL('postgres://a@db/shop'), {
     port: 7,
@@ -172,8 +172,10 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
 
     test('strangers, garbage and other databases are refused', async () => {
       const { url, port, proxy } = await nextMigrator();
-      await expect(open(url.replace(proxy.password, 'guess'))).rejects.toThrow('wrong password');
-      await expect(open(url.replace('shop', 'postgres'))).rejects.toThrow('of the database "shop"');
+      await expect(open(url.replace(proxy.password, 'guess'))).rejects.toThrow('Wrong password');
+      await expect(open(url.replace('shop', 'postgres'))).rejects.toThrow(
+        'for the database "shop"',
+      );
       for (const garbage of ['GET / HTTP/1.1\r\n\r\n', '\0\0', '\0\0\0\x05x']) {
         await once(connect(port, '127.0.0.1').end(garbage).resume(), 'close');
       }
@@ -198,7 +200,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
     test.each([
       [['psql', '-Atc', 'select current_database()'], 0, 'postgres\n'],
       [['sh', '-c', 'exit 3'], 3, ''],
-      [['true'], 64, 'it was not fenced'],
+      [['true'], 64, "it wasn't fenced"],
       [['psql', 'postgres://db/shop'], 64, 'would bypass the fencing proxy'],
     ])('holdfast migrate -- %j ends with %i', async (program, code, text) => {
       const env = { ...process.env, DATABASE_URL: server.url, HOLDFAST_URL: undefined };

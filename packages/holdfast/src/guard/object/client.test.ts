@@ -1,4 +1,4 @@
-/** How the client of an object store reads answers and signs requests. */
+/** Tests how the object store client reads responses and signs requests. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
@@ -112,6 +112,6 @@ describe('AWS Signature Version 4', () => {
   });
 
   it.each(['accessKeyId', 'secretAccessKey', 'region'])('needs %s', (name) => {
-    expect(() => awsSigner({ ...credentials, [name]: '' })).toThrow('signed requests need');
+    expect(() => awsSigner({ ...credentials, [name]: '' })).toThrow('Signing requests requires');
   });
 });

@@ -27,7 +27,7 @@ const mark = (guard: ObjectGuard, name: string): Promise<number> =>
   markOf((grant) => guard.withFence(grant, (objects) => objects.read(name)));
 
 describe('the object store guard', () => {
-  it('refuses writes and deletes with an older token, also after the content was deleted', async () => {
+  it('rejects writes and deletes with an older token, even after the content was deleted', async () => {
     const guard = await open();
     await guard.withFence(held(33), (objects) => objects.write('reports/a', 'one'));
     await guard.withFence({ lock: 'r', token: 34, holder: 'worker-2' }, (objects) =>
@@ -49,7 +49,7 @@ describe('the object store guard', () => {
     expect(await mark(guard, 'reports/a')).toBe(34);
   });
 
-  it('refuses older holders after a read with a grant', async () => {
+  it('rejects older holders after a read with a grant', async () => {
     const guard = await open();
     await guard.withFence(held(33), (objects) => objects.write('f', 'one'));
     expect(await guard.withFence(held(34), (objects) => objects.read('f'))).toEqual(
@@ -60,7 +60,7 @@ describe('the object store guard', () => {
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('admits a grant without a write, and then refuses older holders', async () => {
+  it('accepts a grant without a write, and then rejects older holders', async () => {
     const guard = await open();
     await guard.withFence(held(33), (objects) => objects.write('f', 'one'));
     await guard.withFence(held(34), (objects) => objects.read('f'));
@@ -294,8 +294,8 @@ describe('the object store guard', () => {
   });
 
   it.each([
-    ['503', 'answered PUT with 503', 13],
-    ['silence', 'did not answer', 2],
+    ['503', 'responded to PUT with 503', 13],
+    ['silence', "didn't respond", 2],
   ])(
     'gives up after a minute, with the reason, when the store answers writes with %s',
     async (answer, reason, attempts) => {
@@ -337,7 +337,7 @@ describe('the object store guard', () => {
   );
 
   it.each(['a failing read', 'a newer holder', 'a late request'])(
-    'keeps the content that a lost answer may have stored, after %s',
+    'keeps content that may have been stored despite a lost response, after %s',
     async (trouble) => {
       const newer = await open();
       let isOn = false;
@@ -410,7 +410,7 @@ describe('the object store guard', () => {
       expect([...server.objects.keys()]).toHaveLength(3);
     });
 
-    it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
+    it("reports an unknown outcome when competing writes overflow the pointer's history", async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
         for (let i = 0; i < 65; i++)
@@ -439,14 +439,14 @@ describe('the object store guard', () => {
   });
 
   it.each([
-    ['it accepted If-Match for an object that does not exist', '0', 200],
-    ['it refused a new object', '1', 412],
+    ["it accepted If-Match for an object that doesn't exist", '0', 200],
+    ['it rejected a new object', '1', 412],
     ['it ignores If-None-Match', '2', 200],
     ['it ignores If-Match', '3', 200],
-    ['it refused the right tag', '4', 412],
-    ['an old tag still matches', '5', 200],
+    ['it rejected a write with the correct ETag', '4', 412],
+    ['an outdated ETag still matches', '5', 200],
     // The store confirms the write, and still has the content before it.
-    ['reads are not exact', '4', 200],
+    ["a read didn't return what was last written", '4', 200],
   ])('refuses a store of which only this is wrong: %s', async (why, digit, status) => {
     const send = async (request: Request): Promise<Response> => {
       const body = await request.clone().text();
@@ -472,7 +472,7 @@ describe('the object store guard', () => {
     expect(await guard.peek('f')).toEqual(Buffer.of(0xff, 0));
   });
 
-  it('needs no right to delete, and does not repeat a write that the store forbids', async () => {
+  it("works without delete permission, and doesn't retry a forbidden write", async () => {
     let forbidden = 0;
     const send = async (request: Request): Promise<Response> => {
       const isForbidden = request.method === 'PUT' && request.url.includes('/secret/');
@@ -486,7 +486,7 @@ describe('the object store guard', () => {
     expect(await text(guard, 'f')).toBe('two');
     await expect(
       guard.withFence(held(5), (objects) => objects.write('secret', 'x')),
-    ).rejects.toThrow('answered PUT with 403');
+    ).rejects.toThrow('responded to PUT with 403');
     expect(forbidden).toBe(1);
   });
 
@@ -500,7 +500,7 @@ describe('the object store guard', () => {
 
   it('refuses to be opened for a semaphore', async () => {
     const options = { lock: 'r', kind: 'semaphore' as 'lock' };
-    await expect(guardObjects({ url: server.url }, options)).rejects.toThrow('use a lock');
+    await expect(guardObjects({ url: server.url }, options)).rejects.toThrow('Use a lock');
   });
 
   it('refuses a name whose object was not written by a guard', async () => {
@@ -513,7 +513,7 @@ describe('the object store guard', () => {
     });
   });
 
-  it('refuses another lock for an object, also with another prefix or address', async () => {
+  it('rejects a different lock for an object, even with another prefix or URL', async () => {
     const url = server.url;
     const first = await guardObjects({ url }, { lock: 'a/{name}' });
     await first.withFence({ lock: 'a/eu/f', token: 5 }, (objects) =>

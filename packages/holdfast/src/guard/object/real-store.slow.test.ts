@@ -31,7 +31,7 @@ describe.skipIf(!given && !installed('weed'))('on a real object store', () => {
 
   afterAll(() => seaweedfs?.stop());
 
-  it('refuses a stale token, also after the content was deleted', async () => {
+  it('rejects a stale token, even after the content was deleted', async () => {
     await guard.withFence(held(34), (objects) => objects.write(name, 'new'));
     await expect(
       guard.withFence(held(33), (objects) => objects.write(name, 'late')),

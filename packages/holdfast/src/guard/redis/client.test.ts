@@ -1,4 +1,4 @@
-/** The Redis guard with clients that give prepared answers, as unsuitable or failing servers do. */
+/** Tests the Redis guard with stub clients that simulate unsupported or failing servers. */
 import { expect, it } from 'vitest';
 import type { RedisWord } from './client.ts';
 import { guardRedis } from './index.ts';
@@ -20,11 +20,11 @@ function prepared(verdicts: readonly number[], failing: Readonly<Record<string, 
 }
 
 it.each([
-  ['refused the first token', [0, 0, 0, 0, 1]],
-  ['admitted an older token', [1, 1, 0, 0, 1]],
-  ['admitted a token twice', [1, 0, 1, 0, 1]],
-  ['compares tokens as text', [1, 0, 0, 1, 1]],
-  ['forgot the mark', [1, 0, 0, 0, 0]],
+  ['rejected the first token', [0, 0, 0, 0, 1]],
+  ['accepted an older token', [1, 1, 0, 0, 1]],
+  ['accepted a single-use token twice', [1, 0, 1, 0, 1]],
+  ['compares tokens as strings', [1, 0, 0, 1, 1]],
+  ['lost the high-water mark', [1, 0, 0, 0, 0]],
 ])('a Redis that %s is refused, and the mark of the probe is deleted', async (why, verdicts) => {
   const { send, sent } = prepared(verdicts);
   await expect(guardRedis(send)).rejects.toMatchObject({
@@ -36,7 +36,7 @@ it.each([
 
 it('a replica is refused with the error of the script, and not that of the cleanup', async () => {
   const { send } = prepared([], { EVALSHA: 'NOSCRIPT', EVAL: 'READONLY', DEL: 'cleanup' });
-  const failure = { code: 'unavailable', message: 'Redis: READONLY' };
+  const failure = { code: 'unavailable', message: 'The Redis request failed: READONLY' };
   await expect(guardRedis(send)).rejects.toMatchObject(failure);
 });
 

@@ -51,7 +51,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     commands: [['SET', '{r}', value]],
   });
 
-  it('refuses an older token, names the holder of the mark, and changes nothing', async () => {
+  it('rejects an older token, names the newer holder, and changes nothing', async () => {
     await runWith(guard, { lock: 'r', token: 34, holder: 'worker-2' }, set('new'));
     await expect(runWith(guard, held(33), set('stale'))).rejects.toThrow(
       /^Stale fencing token 33: this resource has already seen token 34 from a newer lock holder \(worker-2 at 20/,
@@ -124,7 +124,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(run(['SET', '{r}', 'text'], ['INCR', '{r}'])).rejects.toMatchObject({
       code: 'invalid-argument',
       outcome: 'unknown',
-      message: expect.stringMatching(/command 2; the commands before it were applied.*integer/),
+      message: expect.stringMatching(/command 2 after applying the commands before it.*integer/),
     });
     await expect(run(['SETT', '{r}', 'x'])).rejects.toMatchObject({
       code: 'invalid-argument',
@@ -167,7 +167,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}other')).toBe('kept');
   });
 
-  it('carries out a run once if the client repeats it after a lost answer', async () => {
+  it('executes commands once if the client retries after a lost response', async () => {
     const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) await send();
@@ -355,7 +355,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       { ...held(5), kind, mode: 'read' },
       set('x'),
     );
-    await expect(write).rejects.toThrow('for reading');
+    await expect(write).rejects.toThrow('only allows reading');
   });
 
   it('folds marks into a floor, unless they are in use or ahead of the clock', async () => {
@@ -461,7 +461,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await Promise.all(marks.map((mark) => client.ttl(mark)))).toEqual([-1, -1]);
   });
 
-  it('refuses an older holder of a lock, also if only one of two guards names the lock', async () => {
+  it('rejects an older holder, even if only one of two guards names the lock', async () => {
     const named = await guardRedis(client, { lock: 'r' });
     const write = set('named');
     await runWith(named, held(6), write);
@@ -492,13 +492,15 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         await expect(write(4, 'a')).rejects.toMatchObject({ code: 'stale-token' });
         await expect(write(6, 'b')).rejects.toMatchObject({ code: 'backend-mismatch' });
       }
-      await expect(guardRedis(member, { markRetention: '1d' })).rejects.toThrow('a cluster cannot');
+      await expect(guardRedis(member, { markRetention: '1d' })).rejects.toThrow(
+        "isn't supported on a Redis cluster",
+      );
     } finally {
       member.disconnect();
     }
   });
 
-  it('admits a single-use token once, also when 50 clients race', async () => {
+  it('accepts a single-use token once, even when 50 clients race', async () => {
     const runs = Array.from({ length: 50 }, (_, i) =>
       runWith(guard, held(7), set(String(i), 'single-use')),
     );
@@ -510,7 +512,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(guard.withFence({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
       'lock "r"',
     );
-    await expect(guard.withFence(held(9), () => {})).rejects.toThrow('say which one');
+    await expect(guard.withFence(held(9), () => {})).rejects.toThrow('say which lock the callback');
     await runWith(guard, { ...held(6), backendId: 'a' }, set('a'));
     const other = runWith(guard, { ...held(7), backendId: 'b' }, set('b'));
     await expect(other).rejects.toMatchObject({ code: 'backend-mismatch' });
@@ -589,7 +591,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       await expect(guardRedis(client)).rejects.toMatchObject({ code: 'unsupported' });
       await client.config('SET', 'maxmemory-policy', 'volatile-lru');
       await guardRedis(client);
-      // Dragonfly has a policy of its own.
+      // Dragonfly has its own eviction policy.
       const dragonfly = async ([name, ...words]: (string | Buffer)[]): Promise<unknown> =>
         name === 'INFO'
           ? 'maxmemory:100\r\nmaxmemory_policy:eviction\r\n'
@@ -604,7 +606,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   it('refuses a client whose scripts admit every token', async () => {
     const liar = async (words: unknown[]): Promise<unknown> =>
       words[0] === 'INFO' ? 'maxmemory:0\r\n' : [1];
-    await expect(guardRedis(liar)).rejects.toThrow('admitted an older token');
+    await expect(guardRedis(liar)).rejects.toThrow('accepted an older token');
   });
 
   it('refuses a command that the script cannot run, before it runs any', async () => {

@@ -1,4 +1,4 @@
-/** A guard in the Redis that also keeps the locks. */
+/** Tests a guard that shares its Redis server with the locks. */
 import { Redis } from 'ioredis';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';

@@ -1,4 +1,4 @@
-/** What `guardResource` does beyond the common cases of `../suite.slow.test.ts`. */
+/** Tests `guardResource` behavior that the shared cases in `../suite.slow.test.ts` don't cover. */
 
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
@@ -24,7 +24,7 @@ test('a single-use token writes once, and a reader never', async () => {
   });
 });
 
-test('the grant of another backend is refused, also for a name without a mark', async () => {
+test('a grant from another backend is rejected, even for a name without a mark', async () => {
   const store = new Map<string, string>();
   const fence = async (marks: readonly MarkCheck[]) => {
     for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
@@ -41,10 +41,10 @@ test('the grant of another backend is refused, also for a name without a mark', 
 
 test('a semaphore is refused, because its holders would share the mark of a name', () => {
   const resource = { name: 'map', fence: async () => {}, createHandle: () => {} };
-  expect(() => guardResource(resource, { kind: 'semaphore' })).toThrow('use a lock');
+  expect(() => guardResource(resource, { kind: 'semaphore' })).toThrow('Use a lock');
 });
 
-test('wait and close end a fence that gets no answer', async () => {
+test('waitTimeout and close abort a fence that hangs', async () => {
   const guard = guardResource({
     name: 'silent',
     fence: () => new Promise(() => {}),

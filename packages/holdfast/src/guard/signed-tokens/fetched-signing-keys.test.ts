@@ -239,7 +239,7 @@ describe('a verifier with fetched keys', () => {
 });
 
 describe('a verifier with fixed keys', () => {
-  it('needs no connection', async () => {
+  it("doesn't need a connection", async () => {
     const verifier = new GrantVerifier('test', {
       clock: new ManualClock(),
       signedTokens: { keys: signerKeySet([one]), required: true },

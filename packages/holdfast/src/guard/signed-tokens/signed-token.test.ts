@@ -79,8 +79,8 @@ describe('a signed token', () => {
   });
 
   it.each([
-    ['an id with a dot', { id: 'a.b' }, 'is not a key id'],
-    ['a short public key', { public: 'AAAA' }, 'key 2026-11 is not an Ed25519 key'],
+    ['an id with a dot', { id: 'a.b' }, "isn't a valid key ID"],
+    ['a short public key', { public: 'AAAA' }, "Key 2026-11 isn't an Ed25519 key"],
   ])('cannot have a key with %s', (_, wrong, why) => {
     expect(() => signerKeySet([{ ...key, ...wrong }])).toThrow(
       expect.objectContaining({ code: 'invalid-argument', message: expect.stringContaining(why) }),

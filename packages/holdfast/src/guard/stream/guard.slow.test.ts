@@ -125,8 +125,8 @@ describe('the stream guard', () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { delimiter: 10 });
     for (const [sizeBytes, reason] of [
-      [2 ** 20, 'the last frame has no delimiter'],
-      [2 ** 20 + 1, 'a frame is longer than 1048576 bytes'],
+      [2 ** 20, 'The last frame has no delimiter'],
+      [2 ** 20 + 1, 'A frame is longer than the limit of 1048576 bytes'],
     ] as const) {
       const { socket, heard } = await connect(`holdfast 5\none\n${'x'.repeat(sizeBytes)}`);
       await once(socket.end(), 'close');
@@ -148,7 +148,7 @@ describe('the stream guard', () => {
     expect((await marks.mark('printer')).token).toBe(5);
   });
 
-  it('begins no write after it was closed', async () => {
+  it("doesn't start a write after it's closed", async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { guard, connect } = await start(device, { drain: 20 });
@@ -168,7 +168,7 @@ describe('the stream guard', () => {
     await expect.poll((await connect('holdfast 5\n')).heard).toMatch(/^stale: [^\n]*\n$/);
   });
 
-  it('serves the connections of a holder in order, also if the first one waits for the mark', async () => {
+  it("serves a holder's connections in order, even if the first one waits for the mark", async () => {
     const [device, marks, stored] = [new SlowDevice(), new MemoryMarks(), deferred<void>()];
     const raise = marks.raise.bind(marks);
     let raises = 0;
@@ -297,7 +297,7 @@ describe('the stream guard', () => {
     socket.end('one\ntwo');
     await once(socket, 'end');
     expect(heard()).toBe(
-      'ok 33\n\nthe last frame has no delimiter, and was not sent to the device\n',
+      "ok 33\n\nThe last frame has no delimiter, so it wasn't sent to the device.\n",
     );
     expect(device.taken).toBe('one\n');
   });
@@ -321,7 +321,7 @@ describe('the stream guard', () => {
     },
   );
 
-  it('sends all that finished clients have sent, also if the next one comes at once', async () => {
+  it('forwards everything a finished client sent, even if the next one connects immediately', async () => {
     const device = new SlowDevice();
     device.slowDown();
     const { connect } = await start(device);
@@ -371,10 +371,10 @@ describe('the stream guard', () => {
     await pause(50);
     device.destroy();
     await once(socket, 'close');
-    expect(heard()).toBe('ok 1\n\nthe device failed: the device was closed\n');
+    expect(heard()).toBe('ok 1\n\nThe device failed: The device was closed.\n');
   });
 
-  it('reads a client that has disconnected to its end, also if the device answers', async () => {
+  it('reads everything a disconnected client sent, even if the device responds', async () => {
     const device = new SlowDevice();
     device.hold = true;
     const guard = new StreamGuard(device, new MemoryMarks(), { resource: 'printer' });
@@ -420,7 +420,7 @@ describe('the stream guard', () => {
     await connect('holdfast 33\nstuck');
     await expect.poll(() => device.held.length).toBe(1);
     const newer = await connect('holdfast 34\n');
-    await expect.poll(newer.heard).toContain('has not accepted the bytes');
+    await expect.poll(newer.heard).toContain("hasn't accepted the previous client's bytes");
     device.hold = false;
     for (const take of device.held.splice(0)) take();
     const next = await connect('holdfast 34\nnow');
@@ -468,7 +468,7 @@ describe('the stream guard', () => {
     }
   });
 
-  it('sends no bytes of a client that was cut off during the preamble', async () => {
+  it("doesn't forward bytes from a client that was cut off during the preamble", async () => {
     const device = Object.assign(new SlowDevice(), { hold: true });
     const { guard, connect } = await start(device, { preamble: Buffer.from('[reset]') });
     const { socket } = await connect('holdfast 1\na');
@@ -515,7 +515,7 @@ describe('the stream guard', () => {
     const { connect } = await start(device, { drain: 50, preamble: Buffer.from('[reset]') });
     for (let attempt = 0; attempt < 3; attempt++) {
       const client = await connect('holdfast 1\na');
-      await expect.poll(client.heard).toContain('has not accepted the bytes');
+      await expect.poll(client.heard).toContain("hasn't accepted the previous client's bytes");
     }
     device.hold = false;
     for (const take of device.held.splice(0)) take();
@@ -545,9 +545,9 @@ describe('the stream guard', () => {
     const gone = once(client.socket, 'close');
     accepted?.destroy();
     await gone;
-    expect(client.heard()).toBe('ok 5\n\nthe device was closed\n');
+    expect(client.heard()).toBe('ok 5\n\nThe device was closed.\n');
     const late = await connect('holdfast 6\n');
-    await expect.poll(late.heard).toContain('the device was closed');
+    await expect.poll(late.heard).toContain('The device was closed.');
   });
 
   it('refuses a connection without a valid first line, however long it is', async () => {
@@ -556,11 +556,11 @@ describe('the stream guard', () => {
       const client = await connect(rubbish);
       const closed = once(client.socket, 'close');
       await closed;
-      expect(client.heard()).toMatch(/expected a line|A fencing token must be/);
+      expect(client.heard()).toMatch(/The first line must be|A fencing token must be/);
     }
   });
 
-  it('closes refused and replaced connections, also if the client goes on sending', async () => {
+  it('closes rejected and replaced connections, even if the client keeps sending', async () => {
     const clock = new ManualClock();
     const { guard, connect } = await start(new SlowDevice(), { clock });
     const count = promisify(guard.server.getConnections.bind(guard.server));
@@ -570,7 +570,7 @@ describe('the stream guard', () => {
     await expect.poll(holder.heard).toBe('ok 34\n');
     const refused = [await connect('hello\n', true), await connect('holdfast 33\n', true)];
     for (const { socket, heard } of [replaced, ...refused]) {
-      await expect.poll(heard).toMatch(/expected|stale/);
+      await expect.poll(heard).toMatch(/The first line must be|stale: /);
       socket.write('more');
     }
     expect(await count()).toBe(4);

@@ -1,4 +1,4 @@
-/** The time limits of an acquire. `test/integration/http-locks/` tests the API over HTTP. */
+/** Tests acquire timeouts. `test/integration/http-locks/` tests the API over HTTP. */
 import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
@@ -37,7 +37,7 @@ test.each([
   },
 );
 
-test('a backend that does not answer a lock request is unavailable after 5 s', async () => {
+test("a backend that doesn't respond to a lock request is unavailable after 5 s", async () => {
   const { take, clock } = await setUpSlowLockRequests(60_000);
   await expect(take('free', 0)).rejects.toMatchObject({ code: 'unavailable' });
   expect(Math.floor(clock.now() / 1_000)).toBe(5);

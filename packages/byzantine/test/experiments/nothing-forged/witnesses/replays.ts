@@ -24,9 +24,9 @@ const CHECKS = {
   'witness: released': /^witness 409 This grant was released/,
   'witness: held by another': /^witness 409 \w+ has the lock/,
   'witness: token too low': /^witness (409 .* not above|400 .* too old)/,
-  'HTTP guard: signature': /^guard 403 .*has not signed/,
-  'HTTP guard: digest': /^guard 403 .*body is not the signed one/,
-  'HTTP guard: used number': /^guard 403 .*has come before/,
+  'HTTP guard: signature': /^guard 403 .*signature isn't valid for/,
+  'HTTP guard: digest': /^guard 403 .*body doesn't match its signature/,
+  'HTTP guard: used number': /^guard 403 .*was already received/,
   'HTTP guard: stale token': /^guard 409 .*urn:holdfast:stale-token/,
   'file guard: refused': /^files 0/,
 };
