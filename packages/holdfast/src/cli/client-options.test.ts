@@ -24,7 +24,7 @@ test('only the default directory gets the warning about several machines', () =>
   warnIfLocal({ url: './locks' });
   expect(warned).not.toHaveBeenCalled();
   warnIfLocal({});
-  expect(warned.mock.calls).toEqual([[expect.stringContaining('Set --url or HOLDFAST_URL')]]);
+  expect(warned.mock.calls).toEqual([[expect.stringContaining('set --url or HOLDFAST_URL')]]);
 });
 
 test.each([

@@ -94,7 +94,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     );
     expect(await out('ls')).toMatch(/a +lock +- +none +1/);
     expect(await out('lock', 'who', 'a')).toMatch(/HOLDER\nwaits .*$/);
-    expect((await run('lock', 'take', 'a', '--try')).said).toContain('nothing is granted');
+    expect((await run('lock', 'take', 'a', '--try')).said).toContain('no locks will be granted');
     const answer = await fetch(`${address}?api=overview&queues`, {
       headers: { [CONSOLE_HEADER]: '1' },
     });

@@ -32,7 +32,7 @@ export function connectTo(url: string): Promise<Connection> {
 }
 
 async function connectPostgres(connectionString: string): Promise<Connection> {
-  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
+  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres:// URLs');
   const { chooseDriver } = await import('../../database/postgres/clients/index.ts');
   const { postgresSource } = await import('../../database/postgres/dialect.ts');
   const { hasSchema } = await import('../../database/postgres/setup.ts');
@@ -53,7 +53,7 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
 }
 
 async function connectMysql(uri: string): Promise<Connection> {
-  const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql://');
+  const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql:// URLs');
   const { chooseDriver } = await import('../../database/mysql/clients/index.ts');
   const { openAdapter } = await import('../../database/mysql/holdfast.ts');
   const pool = createPool({
@@ -76,7 +76,7 @@ async function connectMysql(uri: string): Promise<Connection> {
 }
 
 async function connectMongo(url: string): Promise<Connection> {
-  const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb://');
+  const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb:// URLs');
   const { chooseDriver, MARKS } = await import('../../database/mongodb/clients.ts');
   const { mongoAdapter } = await import('../../database/mongodb/adapter.ts');
   const client = new MongoClient(url, {
@@ -118,5 +118,5 @@ async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
   // Before Node.js 22.16, node:sqlite is missing or lacks what the guard needs.
   return DatabaseSync?.prototype.location
     ? DatabaseSync
-    : await importPeer('better-sqlite3', 'sqlite:');
+    : await importPeer('better-sqlite3', 'sqlite: URLs');
 }

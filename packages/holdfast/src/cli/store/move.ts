@@ -66,7 +66,7 @@ function retiredName({ backendId, epoch }: Status): string {
 }
 
 async function switchOver(connectionString: string, old: Status, next: Status): Promise<void> {
-  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
+  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres:// URLs');
   const pool = new Pool({ connectionString, max: 1 }).on('error', () => {});
   try {
     const driver = await chooseDriver(pool);
