@@ -154,7 +154,7 @@ async function runCase(
   if (dump(url, '--data-only') !== data) return 'the late one changed the data';
   const wasStopped = one.expires
     ? code !== 0
-    : code !== 0 && old.output().includes('holdfast: stale');
+    : code !== 0 && old.output().includes('holdfast: Stale fencing token');
   return wasStopped ? 'held' : `the late one was not refused (${code}): ${old.output()}`;
 }
 
