@@ -158,7 +158,10 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
   });
 
   test('serve and backup refuse it with advice', async () => {
-    await waitForOutput(start('server', 'run', '--store', url), /Redis needs no server/);
+    await waitForOutput(
+      start('server', 'run', '--store', url),
+      /Redis doesn't need a Holdfast server/,
+    );
     expect(await run('store', 'backup', join(temporaryDirectory(), 'file'))).toEqual(
       failed(EXIT.usage, 'holdfast store copy'),
     );
