@@ -1,4 +1,4 @@
-/** Generates the pages of the reference that are checked in: entry points, commands and error codes. */
+/** Generates the checked-in reference pages for entry points, CLI commands, and error codes. */
 
 import { type Command, Help } from 'commander';
 import { EXPERIMENTAL_MEANING } from '../packages/holdfast/src/cli/help/stability.ts';
@@ -8,34 +8,34 @@ import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 /** The entry points that follow semver (docs/stability.md), with their purpose. */
 const STABLE: Readonly<Record<string, string>> = {
-  '.': '`connect`, and the client with its locks, elections, semaphores and schedules. Also the types of `holdfast` and its jobs',
-  './guard': 'The types that all guards share',
-  './postgres': '`holdfast` on PostgreSQL',
-  './mysql': '`holdfast` on MySQL and MariaDB',
-  './sqlite': '`holdfast` on SQLite',
-  './mongodb': '`holdfast` on MongoDB',
-  './guard/file': 'Guards the files of a folder',
-  './guard/redis': 'Guards commands to Redis',
-  './testing': 'A backend in memory, faults and clocks for your tests',
+  '.': '`connect` and the lock client, with locks, elections, semaphores, and schedules. Also exports the types for the `holdfast` object and its jobs',
+  './guard': 'Types shared by all guards',
+  './postgres': 'Locks, transactions, and jobs on PostgreSQL',
+  './mysql': 'Locks, transactions, and jobs on MySQL and MariaDB',
+  './sqlite': 'Locks, transactions, and jobs on SQLite',
+  './mongodb': 'Locks, transactions, and jobs on MongoDB',
+  './guard/file': 'Fencing for files in a directory',
+  './guard/redis': 'Fencing for Redis data',
+  './testing': 'An in-memory backend, fault injection, and clocks for your tests',
   './nestjs': 'A module and decorators for NestJS',
-  './metrics': 'Metrics for Prometheus',
-  './opentelemetry': 'Traces for OpenTelemetry',
+  './metrics': 'Prometheus metrics',
+  './opentelemetry': 'OpenTelemetry tracing',
 };
 
 const EXPERIMENTAL: Readonly<Record<string, string>> = {
-  './guard/signed-tokens': 'The keys with which a guard checks signed tokens',
-  './guard/custom': 'The contracts for guards of your own',
-  './testing/suites': 'Tests for a backend or a guard of your own',
-  './guard/http': 'Guards HTTP handlers and services',
-  './guard/object': 'Guards objects in a store like S3',
-  './guard/stream': 'Guards a device or socket',
-  './guard/cache': 'Guards purges of Varnish and nginx',
+  './guard/signed-tokens': 'Keys for verifying signed tokens',
+  './guard/custom': 'Interfaces for writing a custom guard',
+  './testing/suites': 'Conformance tests for custom backends and guards',
+  './guard/http': 'Fencing for HTTP handlers and services',
+  './guard/object': 'Fencing for S3 and other object stores',
+  './guard/stream': 'Fencing for devices and sockets',
+  './guard/cache': 'Fencing for Varnish and nginx cache purges',
   './follow': "Fencing for existing code that doesn't pass a `tx`",
   './http': 'HTTP handlers to mount in your own server',
   './offline': 'Coordination for machines that are often offline',
-  './backend': 'The contract of a backend, to write your own',
-  './redlock': 'The interface of redlock 5, with tokens',
-  './web-locks': 'The Web Locks API across processes and machines, with tokens',
+  './backend': 'The interface for writing a custom lock backend',
+  './redlock': 'The redlock 5 API, with fencing tokens',
+  './web-locks': 'The Web Locks API across processes and machines, with fencing tokens',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
   '@holdfast/byzantine': 'Witnesses that cosign locks and file metadata, in a separate package',
 };
@@ -52,7 +52,7 @@ export function listEntryPoints(): EntryPoint[] {
   return PUBLIC_ENTRY_POINTS.map(({ name, source, types }) => {
     const path = name.replace(/^holdfast/, '.');
     const about = STABLE[path] ?? EXPERIMENTAL[path];
-    if (!about) throw new Error(`describe the entry point ${name} in scripts/reference.ts`);
+    if (!about) throw new Error(`Add a description for ${name} to scripts/reference.ts.`);
     return { name, source, types, about, isStable: path in STABLE };
   });
 }
@@ -60,23 +60,23 @@ export function listEntryPoints(): EntryPoint[] {
 export function describeEntryPoints(): string {
   const tabulate = (entries: readonly EntryPoint[]): string =>
     toTable(
-      ['import from', 'purpose'],
+      ['Import from', 'Purpose'],
       entries.map(({ name, source, about }) => [`[\`${name}\`](../../../${source})`, about]),
     );
   const entries = listEntryPoints();
-  return `# Entry points
+  return `# API reference
 
-On the site (\`npm run site\`), each entry point has a page that is generated from its types.
+These are the modules that you can import. On the documentation site (\`npm run site\`), each one links to a page generated from its types. In the repository, it links to the source.
 
 ## Stable
 
-These [follow semver](../../stability.md), except for the names, methods and options that are marked as experimental.
+These modules [follow semver](../../stability.md), except for any exports, methods, and options that are marked as experimental.
 
 ${tabulate(entries.filter(({ isStable }) => isStable))}
 
 ## Experimental
 
-These may change in a minor release.
+These modules may change in a minor release.
 
 ${tabulate(entries.filter(({ isStable }) => !isStable))}
 `;
@@ -89,12 +89,13 @@ export async function describeCommands(): Promise<string> {
     `[\`${command.name()}\`](#holdfast-${command.name()})`,
     escapeProse(program.createHelp().subcommandDescription(command)),
   ]);
-  return `# Commands
+  return `# CLI commands
 
-\`holdfast help COMMAND\` prints the same texts. [The guide](../guides/command-line.md) shows the commands at work.
-Commands and options are stable unless they are marked as experimental. Those ${EXPERIMENTAL_MEANING}.
+This page lists every command and option. You can get the same help in your terminal with \`holdfast help COMMAND\`. For examples, see [Locks in shell scripts](../guides/command-line.md).
 
-${toTable(['command', 'purpose'], rows)}
+Commands and options are stable unless they're marked as experimental, in which case they ${EXPERIMENTAL_MEANING}.
+
+${toTable(['Command', 'Purpose'], rows)}
 
 ${commands.flatMap((command) => describeCommand(command, ['holdfast'])).join('\n\n')}
 `;
@@ -119,21 +120,20 @@ function describeCommand(command: Command, parents: readonly string[]): string[]
       summary.replace(/^(.)(.*?)\.?$/m, (_, first, rest) => `${first.toUpperCase()}${rest}.`),
     ),
     toBlock(`${path.join(' ')} ${command.usage()}`),
-    // As in the help, indented paragraphs are examples.
+    // The help text indents its examples, so render indented paragraphs as code.
     ...paragraphs.map((text) =>
       text.startsWith(' ') ? toBlock(text.replace(/^ {2}/gm, '')) : escapeProse(text),
     ),
-    ...(rows.length > 0 ? [toTable(['option', 'meaning'], rows)] : []),
+    ...(rows.length > 0 ? [toTable(['Option', 'Description'], rows)] : []),
     ...listVisible(command).flatMap((verb) => describeCommand(verb, path)),
   ];
 }
 
 export function describeErrors(): string {
   const rows = Object.entries(ERROR_CODES).map(([code, text]) => [`\`${code}\``, text]);
-  return `# Errors
+  return `# Error codes
 
-Every failure of Holdfast is a \`HoldfastError\`. Its \`code\` stays the same across versions; its \`message\` is for people and
-may change.
+When a Holdfast operation fails, it throws a \`HoldfastError\`. Check the error's \`code\`, which is stable across versions. Don't match on \`message\`, because its wording may change.
 
 \`\`\`ts
 // report.ts
@@ -144,7 +144,7 @@ try {
   await locks.withLock('report', () => console.log('working'), { waitTimeout: '5s' });
 } catch (error) {
   if (!HoldfastError.is(error, 'not-acquired')) throw error;
-  console.log('another process is still at work');
+  console.log('another process still holds the lock');
 } finally {
   await locks.close();
 }
@@ -152,16 +152,18 @@ try {
 
 Unlike \`instanceof\`, \`HoldfastError.is\` also works when two copies of the package are loaded.
 
-## Did it happen?
+## Did the operation take effect?
 
-| \`error.outcome\` | meaning |
+An error doesn't always mean that nothing happened. For example, a commit can succeed just before the connection drops. Check \`error.outcome\` to see which case you're in:
+
+| Outcome | Meaning |
 |---|---|
-| \`rejected\` | Nothing has changed. |
-| \`unknown\` | The operation may have taken effect. Check that before you repeat it. |
+| \`rejected\` | Nothing changed. |
+| \`unknown\` | The operation may have taken effect. Find out whether it did before you retry. |
 
 ## Codes
 
-${toTable(['code', 'meaning'], rows)}
+${toTable(['Code', 'Meaning'], rows)}
 `;
 }
 

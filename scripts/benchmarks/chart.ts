@@ -1,6 +1,6 @@
-/** Draws groups of bars as SVG. It has its own background, so it can be read on a light and on a dark page. */
+/** Draws a grouped bar chart as SVG. The chart has its own background, so it's readable in light and dark themes. */
 
-/** The values of the bars, by their group and label. */
+/** Bar values, keyed by group and then by label. */
 export type Groups = Readonly<Record<string, Readonly<Record<string, number>>>>;
 
 const WIDTH = 560;
@@ -17,10 +17,10 @@ export function drawBars(title: string, groups: Groups): string {
     for (const [label, value] of Object.entries(bars)) {
       y += ROW;
       const width = Math.ceil((value / largest) * BAR.widthMax);
-      const colour = /holdfast/i.test(group + label) ? '#0f766e' : '#9ca3af';
+      const color = /holdfast/i.test(group + label) ? '#0f766e' : '#9ca3af';
       parts.push(
         `<text x="${BAR.x - 8}" y="${y}" text-anchor="end">${label}</text>`,
-        `<rect x="${BAR.x}" y="${y - 13}" width="${width}" height="16" fill="${colour}"/>`,
+        `<rect x="${BAR.x}" y="${y - 13}" width="${width}" height="16" fill="${color}"/>`,
         `<text x="${BAR.x + width + 6}" y="${y}">${value.toLocaleString('en-US')}</text>`,
       );
     }

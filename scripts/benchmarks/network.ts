@@ -1,10 +1,10 @@
-/** The section that shows the saved figures of `bench network`. Its rows and targets come from the names of the figures. */
+/** Renders the saved `bench network` results. Rows and targets are parsed from the result names. */
 import { listSaved, readSaved } from './saved.ts';
 
 const RATIO = /^(.+): ÷ (.+?)(?: \(≥ (.+)\))?$/;
 const ROUND_TRIP = /^round trip to (.+), median ms$/;
 
-/** Returns an empty text if no figures are saved. */
+/** Returns an empty string if no results are saved. */
 export function networkSection(): string {
   if (!listSaved().includes('network')) return '';
   const { figures, setting } = readSaved('network');
@@ -18,20 +18,20 @@ export function networkSection(): string {
   const roundTrips = find(ROUND_TRIP).map(([key, server]) => `${show(key)} ms to ${server}`);
   const rows = find(RATIO).map(([key, call, peer, min]) => {
     const verdict = Number(figures[key]) >= Number(min) ? 'met' : '**missed**';
-    const rates = [show(`${call}: calls/s`), peer, show(`${call}: ${peer}, calls/s`), show(key)];
+    const label = peer === 'a row by hand' ? 'handwritten SQL' : peer;
+    const rates = [show(`${call}: calls/s`), label, show(`${call}: ${peer}, calls/s`), show(key)];
     rates.push(String(older.figures[`${call}: ÷ ${peer}`]));
-    return `| ${call} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
+    return `| ${call!.replace(/ of (?=one|two|eleven)/, ' with ')} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
   });
   return `## Across a network
 
-\`npm run bench -- network\` delays each answer of a server by 1 ms. Every lock is free, and each transaction reads and
-writes one row. Each figure is the median of three rounds, so a ratio need not be that of the two rates.
-The cheapest request took ${roundTrips.join(', ')}. The rates and targets are for ${nodeOf(setting)}.
+\`npm run bench -- network\` simulates a network by delaying every server response by 1 ms. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
 
-Leases are shown with the default, and with the option \`releaseInBackground\`. **Redlock and the lease row await their release in
-both rows.** Their users could skip that wait too.
+The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. Each number is a separate median of three rounds, which is why a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}.
 
-| call | calls/s | against | calls/s | ratio | on ${nodeOf(older.setting)} | target | |
+Leases are measured twice, with and without \`releaseInBackground\`. **The baselines wait for each release in both cases**, although you could skip that wait with them too.
+
+| Operation | Holdfast calls/s | Baseline | Baseline calls/s | Ratio | Ratio on ${nodeOf(older.setting)} | Target | Result |
 |---|--:|---|--:|--:|--:|--:|---|
 ${rows.join('\n')}
 

@@ -1,4 +1,4 @@
-/** The pages and charts that show the saved figures. */
+/** Generates the benchmark pages and charts from the saved results. */
 import { GENERATED } from '../markdown.ts';
 import { drawBars, type Groups } from './chart.ts';
 import { networkSection } from './network.ts';
@@ -7,10 +7,14 @@ import { targetsSection } from './targets.ts';
 
 type Names = Readonly<Record<string, string>>;
 
-const METHOD = `Clients and servers share two virtual cores. The sides take turns within one run, so compare their ratios; these can
-differ widely between runs.
-A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
-and \`1×64\` is one process with 64. A *lease row* is an upsert and a delete: durable, but without a token or a queue.`;
+const METHOD = `Clients and servers share two virtual cores, so focus on the ratios rather than the absolute numbers. Holdfast and each baseline take turns within the same run, but even the ratios can vary widely between runs.
+
+The results use these terms:
+
+- A *cycle* is acquiring and releasing a lock once.
+- \`8×1\` means eight processes with one lock each, and \`1×64\` means one process with 64 locks at a time.
+- A *lease* is a Holdfast lock that expires unless it's renewed.
+- A *lease row* is a handwritten baseline that locks with an upsert and unlocks with a delete. It's durable, but it has no fencing token or queue.`;
 
 const LOADS = {
   '1 process': '1×1',
@@ -36,13 +40,13 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
   'docs/benchmarks.md': overview,
   'docs/charts/transactions.svg': () =>
     drawBars(
-      'Transactions a second under a lock (more is better)',
+      'Transactions per second under a lock (higher is better)',
       readGroups(
         {
           '1 process': 'withLock 1×1',
           '8 processes': 'withLock 8×1',
           '1 process, 16 locks at once': 'withLock 1×16',
-          '8 processes want one lock, 4 calls each': 'withLock, one name, 8×4',
+          '8 processes competing for one lock, 4 calls each': 'withLock, one name, 8×4',
         },
         { Holdfast: '', 'advisory lock': 'advisory, ' },
         (load, side) => `postgres/${load}: ${side}cycles/s`,
@@ -50,7 +54,7 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
     ),
   'docs/charts/jobs.svg': () =>
     drawBars(
-      'Jobs a second, 16 at once (more is better)',
+      'Jobs per second, 16 at a time (higher is better)',
       readGroups(
         { '3,000 jobs on PostgreSQL': 'jobs/s' },
         QUEUES,
@@ -59,25 +63,25 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
     ),
   'docs/charts/postgres.svg': () =>
     drawBars(
-      'Cycles a second on PostgreSQL (more is better)',
+      'Cycles per second on PostgreSQL (higher is better)',
       readGroups(
-        { ...LOADS, '8 processes want one lock': 'one lock' },
+        { ...LOADS, '8 processes competing for one lock': 'one lock' },
         { Holdfast: '', 'lease row': 'lease row, ' },
         (load, side) => `postgres/${load}: ${side}cycles/s`,
       ),
     ),
   'docs/charts/redis.svg': () =>
     drawBars(
-      'Cycles a second on Redis (more is better)',
+      'Cycles per second on Redis (higher is better)',
       readGroups(LOADS, ON_REDIS, (load, side) => `redis/${load}: ${side}, cycles/s`),
     ),
   'docs/charts/contention.svg': () =>
     drawBars(
-      '16 processes want one lock on Redis',
+      '16 processes competing for one lock on Redis',
       readGroups(
         {
-          'Cycles a second (more is better)': 'cycles/s',
-          '99th percentile of the wait, in ms (less is better)': 'p99 wait, ms',
+          'Cycles per second (higher is better)': 'cycles/s',
+          '99th percentile wait in ms (lower is better)': 'p99 wait, ms',
         },
         CONTENDERS,
         (figure, side) => `redis/one lock: ${side}, ${figure}`,
@@ -85,7 +89,7 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
     ),
   'docs/charts/waiters.svg': () =>
     drawBars(
-      'From a release to the next grant, in ms (less is better)',
+      'Lock handoff time in ms (lower is better)',
       readGroups(
         {
           'Holdfast on a directory': 'locks',
@@ -111,50 +115,48 @@ function readGroups(
 
 function overview(): string {
   const versions = (...paths: string[]): string =>
-    paths.map((path) => `${path.split('/')[1]} ${readFigure(path)}`).join(', ');
+    new Intl.ListFormat('en-US').format(
+      paths.map((path) => `${path.split('/')[1]} ${readFigure(path)}`),
+    );
   return `${GENERATED}
 
 # Benchmarks
 
-Tokens and a fair queue have a price: a free lock is slower than with redlock or an advisory lock. In return, the longest
-waits for a contended lock are much shorter than with locks that retry.
+Fencing tokens and a fair queue have a cost: an uncontended lock is slower in Holdfast than with redlock or a PostgreSQL advisory lock. In return, the worst-case wait for a contended lock is much shorter than with libraries that poll and retry.
 
 ${METHOD}
 
 ${networkSection()}${targetsSection()}## Jobs
 
-![Jobs a second of Holdfast, pg-boss and Graphile Worker](charts/jobs.svg)
+![Jobs per second for Holdfast, pg-boss, and Graphile Worker](charts/jobs.svg)
 
-${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')}, on loopback. Each job inserts one row in a transaction. A *fenced* job ends in that
-transaction, so a worker that was frozen cannot commit it a second time.
+Measured with ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')} over loopback. Each job inserts one row in a transaction. A *fenced* job is marked as completed in that same transaction, so a worker that froze and woke up can't commit it a second time.
 
-A job that's enqueued in another process starts after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker (medians,
-measured from the call that enqueues it).
+A job that's enqueued in another process starts after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker. Both numbers are medians, measured from the call that enqueues the job.
 
 ## PostgreSQL
 
-![Transactions a second with withLock and with an advisory lock, by the number of clients](charts/transactions.svg)
+![Transactions per second for withLock and an advisory lock, by the number of clients](charts/transactions.svg)
 
-![Cycles a second of Holdfast and a lease row, by the number of clients](charts/postgres.svg)
+![Cycles per second for Holdfast and a lease row, by the number of clients](charts/postgres.svg)
 
-${versions('postgres/PostgreSQL')}. Each transaction reads and writes one row. The leases of one Holdfast client share their commits.
+Measured with ${versions('postgres/PostgreSQL')}. Each transaction reads and writes one row. A Holdfast client batches concurrent lease operations into one commit.
 
 ## Redis
 
-![Cycles a second of Holdfast, redlock and redis-semaphore, by the number of clients](charts/redis.svg)
+![Cycles per second for Holdfast, redlock, and redis-semaphore, by the number of clients](charts/redis.svg)
 
-![Rate and waiting time with one contended lock](charts/contention.svg)
+![Throughput and wait time with one contended lock](charts/contention.svg)
 
-${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis/redis-semaphore')}; no persistence. The contended lock is held for 1 ms, with 5 ms
-between the attempts of a process.
+Measured with ${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis/redis-semaphore')}, with persistence turned off. In the contention benchmark, each process holds the lock for 1 ms, and then waits 5 ms before requesting it again.
 
 ## Long queues
 
-![The time of a hand-over, by backend and number of waiters](charts/waiters.svg)
+![Lock handoff time by backend and number of waiters](charts/waiters.svg)
 
-On Redis and PostgreSQL the waiters are in eight processes, and otherwise in one.
+Handoff time runs from when one holder releases a lock until the next waiter acquires it. On Redis and PostgreSQL, the waiters are spread across eight processes. On the other backends, they're all in one process.
 
-[All figures](../bench/RESULTS.md) also cover the guards, etcd and the server, and name the commands that measure them.
+The [full results](../bench/RESULTS.md) also cover guards, etcd, and the Holdfast server, and list the command for each benchmark.
 `;
 }
 
@@ -165,7 +167,7 @@ function allFigures(): string {
       ([key, value]) =>
         `| ${key} | ${typeof value === 'number' ? value.toLocaleString('en-US') : value} |`,
     );
-    return `## ${name}\n\n\`npm run bench -- ${name.split('.')[0]}\`: ${about}. ${setting}.\n\n| figure | measured |\n|---|--:|\n${rows.join('\n')}`;
+    return `## ${name}\n\n\`npm run bench -- ${name.split('.')[0]}\`: ${about}. ${setting}.\n\n| Metric | Measured |\n|---|--:|\n${rows.join('\n')}`;
   });
-  return `${GENERATED}\n\n# All figures\n\n${METHOD}\n\n${networkSection()}${targetsSection()}${sections.join('\n\n')}\n`;
+  return `${GENERATED}\n\n# Full benchmark results\n\n${METHOD}\n\n${networkSection()}${targetsSection()}${sections.join('\n\n')}\n`;
 }

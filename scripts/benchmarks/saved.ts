@@ -1,4 +1,4 @@
-/** The figures that `npm run bench -- NAME --save` keeps in `bench/results/`. */
+/** Reads and writes the results that `npm run bench -- NAME --save` keeps in `bench/results/`. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { VERSION } from '../../packages/holdfast/src/model/version.ts';
@@ -36,6 +36,6 @@ export function readFigure(path: string): Results[string] {
   const found = Object.entries(readSaved(name).figures).find(
     ([one]) => one.replace(/ \([≥≤] .*\)$/, '') === key,
   );
-  if (!found) throw new Error(`"${key}" is not measured: npm run bench -- ${name} --save`);
+  if (!found) throw new Error(`No saved result for "${key}". Run: npm run bench -- ${name} --save`);
   return found[1];
 }

@@ -1,40 +1,36 @@
-/** The targets beside those of `bench network`, each with the figure that decides it. */
+/** Renders the performance targets that `bench network` doesn't cover, each with its measured result. */
 import { readFigure } from './saved.ts';
 
 type Target = readonly [title: string, figure: string, bound: `${'≥' | '≤'} ${number}`];
 
 const TARGETS: readonly Target[] = [
   [
-    '3,000 jobs, 16 at once: times the rate of pg-boss with transactions (fenced)',
+    'Job throughput (3,000 jobs, 16 at a time), relative to pg-boss with transactions (fenced)',
     'jobs/÷ pg-boss with transactions (fenced)',
     '≥ 2.5',
   ],
   [
-    '… of Graphile Worker in batches (unfenced)',
+    'Job throughput, relative to Graphile Worker in batches (unfenced)',
     'jobs/÷ Graphile Worker in batches (unfenced)',
     '≥ 0.36',
   ],
   [
-    "median pickup in another process, as a multiple of Graphile Worker's",
+    'Median time for another process to pick up a job, relative to Graphile Worker',
     'jobs/pickup ÷ Graphile Worker',
     '≤ 3',
   ],
   [
-    'jobs on 100 ordering keys, as a multiple of the rate without a key',
+    'Job throughput on 100 ordering keys, relative to jobs without a key',
     'jobs/100 keys ÷ no key',
     '≥ 0.4',
   ],
   [
-    '… next to 100,000 jobs on one key and 100,000 delayed jobs, as a multiple of the rate without those',
+    'Job throughput on 100 keys with a backlog (100,000 jobs on one key and 100,000 delayed jobs), relative to no backlog',
     'jobs/100 keys next to a backlog ÷ 100 keys',
     '≥ 0.8',
   ],
-  ['queries a second of a client that holds nothing', 'costs/idle queries/s', '≤ 0'],
-  [
-    'the library, installed with its dependencies: MB',
-    'costs/library with dependencies, MB',
-    '≤ 5',
-  ],
+  ['Queries per second from an idle client', 'costs/idle queries/s', '≤ 0'],
+  ['Installed size in MB, including dependencies', 'costs/library with dependencies, MB', '≤ 5'],
 ];
 
 export function targetsSection(): string {
@@ -43,13 +39,13 @@ export function targetsSection(): string {
     const isMet = bound[0] === '≥' ? value >= limit : value <= limit;
     return `| ${title} | ${value} | ${bound} | ${isMet ? 'met' : '**missed**'} |`;
   });
-  return `## Further targets
+  return `## Other targets
 
-| figure | measured | target | |
+| Metric | Measured | Target | Result |
 |---|--:|--:|---|
 ${rows.join('\n')}
 
-The figures of locks on loopback have no targets. They measure processor time, and their ratios move by half between runs.
+We don't set targets for the lock benchmarks that run over loopback. They measure CPU time rather than round trips, and their ratios can vary by 50% between runs.
 
 `;
 }

@@ -1,9 +1,9 @@
-/** Shortens the pages that TypeDoc has written, and names each after its import path. */
+/** Trims TypeDoc's generated pages and names each one after its import path. */
 import { readFileSync } from 'node:fs';
 import { listEntryPoints } from '../reference.ts';
 
 export interface ApiPage {
-  /** A link to this file of the repository leads to the page. */
+  /** The entry point's source file. The site redirects links to that file to this page. */
   readonly source: string;
   readonly route: string;
   readonly text: string;
@@ -37,11 +37,11 @@ export function readApiPages(): ApiPage[] {
   });
 }
 
-/** A page also describes the types that only occur in its signatures. */
+/** Labels types that appear in signatures but aren't exported, so that readers don't try to import them. */
 function markUnexported(page: string, source: string): string {
   return page.replace(/^### ([\w\\]+).*/gm, (heading, name: string) => {
     const exported = new RegExp(`^export (\\w+ )*(\\{[^}]*\\b)?${name}\\b`, 'm');
-    return exported.test(source) ? heading : `${heading}\n\n*This name cannot be imported.*`;
+    return exported.test(source) ? heading : `${heading}\n\n*Not exported from this module.*`;
   });
 }
 

@@ -4,8 +4,8 @@ import type { Sale } from '../../support/orms/libraries.ts';
 
 /** What a case can need, and the databases or clients that lack it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
 export const LACKS = {
-  'work that awaits': ['SQLite'],
-  'ending an older holder': ['SQLite', 'an adapter'],
+  'async callbacks': ['SQLite'],
+  'evicting an older holder': ['SQLite', 'an adapter'],
   'conflicts between transactions': ['SQLite', 'an adapter'],
   jobs: ['an adapter'],
   'transactions that keep a connection': ['MongoDB'],

@@ -13,7 +13,7 @@ const ADVISORY = /CVE-\d{4}-\d+|GHSA(?:-\w{4}){3}|[\w-]+\/[\w-]+#\d+/;
 const rows = (page: string): string[][] =>
   page
     .split('\n')
-    .filter((line) => /^\| (?!advisory)/.test(line))
+    .filter((line) => /^\| (?!Advisory)/.test(line))
     .map((line) => line.split('|').map((cell) => cell.trim()));
 
 /** Parses a cell: lists of test titles, each followed by "in" and the file that contains them. */

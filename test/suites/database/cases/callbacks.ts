@@ -44,7 +44,7 @@ export const CALLBACK_CASES: Case[] = [
       await expectSales();
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'simultaneous buyers get one seat once'({
       holdfast,
       client,

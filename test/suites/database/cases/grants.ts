@@ -53,7 +53,7 @@ export const GRANT_CASES: Case[] = [
       await expectSales();
     },
   }),
-  ...cases(['ending an older holder'], {
+  ...cases(['evicting an older holder'], {
     async 'a successor ends the transaction of an older holder'({
       holdfast,
       open,
@@ -77,7 +77,7 @@ export const GRANT_CASES: Case[] = [
       await expectSales('new');
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'neither an older grant nor its own ends the transaction of the holder'({
       holdfast,
       locks,

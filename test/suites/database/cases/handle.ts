@@ -116,7 +116,7 @@ export const HANDLE_CASES: Case[] = [
       await expectSales('first', 'second');
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'a drain waits for running work, and for its nested calls'({
       open,
       locks,

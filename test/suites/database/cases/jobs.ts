@@ -58,7 +58,7 @@ export const JOB_CASES: Case[] = [
       );
     },
   }),
-  ...cases(['jobs', 'work that awaits'], {
+  ...cases(['jobs', 'async callbacks'], {
     async 'an effect within work is remembered after its rollback'({ holdfast, a }) {
       const call = holdfast.withLock(a, () =>
         holdfast.effect(a, () => 1).then(() => Promise.reject(FAILURE)),

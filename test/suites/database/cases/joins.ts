@@ -15,7 +15,7 @@ import {
 } from '../scene.ts';
 
 export const JOIN_CASES: Case[] = [
-  ...cases(['work that awaits', 'joining a lock'], {
+  ...cases(['async callbacks', 'joining a lock'], {
     async 'a joined lock commits with its caller, and is held until then'({
       holdfast,
       locks,
@@ -158,7 +158,7 @@ export const JOIN_CASES: Case[] = [
       });
     },
   }),
-  ...cases(['work that awaits', 'joining a lock', 'savepoints'], {
+  ...cases(['async callbacks', 'joining a lock', 'savepoints'], {
     async 'nothing commits after a savepoint has undone a joined lock'({
       holdfast,
       client,

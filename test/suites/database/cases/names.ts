@@ -96,7 +96,7 @@ export const NAME_CASES: Case[] = [
       await expectSales('0', '1', '2');
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'a list of names does not deadlock with calls that nest in sorted order'({
       canJoin,
       holdfast,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Case, cases, FAILURE, fails, POOL_SIZE, stayInside } from '../scene.ts';
 
-export const NESTING_CASES: Case[] = cases(['work that awaits'], {
+export const NESTING_CASES: Case[] = cases(['async callbacks'], {
   async 'a nested call commits by itself'({ holdfast, a, b, sell, selling, expectSales }) {
     const work = async (tx: unknown) => {
       await holdfast.withLock(b, selling('inner'));

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Case, cases, nothing, POOL_SIZE, stayInside, waitForQueue } from '../scene.ts';
 
 export const POOL_CASES: Case[] = cases(
-  ['work that awaits', 'transactions that keep a connection'],
+  ['async callbacks', 'transactions that keep a connection'],
   {
     async 'a call gives up its lease while the application exhausts the pool'({
       holdfast,

@@ -65,7 +65,7 @@ export const REPEAT_CASES: Case[] = [
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
-  ...cases(['jobs', 'work that awaits'], {
+  ...cases(['jobs', 'async callbacks'], {
     async 'withIdempotencyKey repeats a lost transaction, unless the client tracks changes'({
       holdfast,
       client,

@@ -203,7 +203,7 @@ export const COALESCING_CASES: Case[] = [
       );
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'a job that commits late still runs, even though a newer one has already started'({
       holdfast,
       open,

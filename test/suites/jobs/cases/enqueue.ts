@@ -247,7 +247,7 @@ export const ENQUEUE_CASES: Case[] = [
       );
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'enqueueAndWait is rejected within a transaction'({ holdfast }) {
       const jobs = holdfast.defineJob(JOB, nothing);
       await fails(

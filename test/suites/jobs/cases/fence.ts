@@ -152,7 +152,7 @@ export const FENCE_CASES: Case[] = [
       );
     },
   }),
-  ...cases(['ending an older holder'], {
+  ...cases(['evicting an older holder'], {
     async 'a takeover ends the open commit of a frozen worker'({
       holdfast,
       open,

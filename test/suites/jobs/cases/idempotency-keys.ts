@@ -156,7 +156,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       await expectRows('sent', 'locked');
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'a callback that hangs ends with its signal, and frees its idempotency key'({
       holdfast,
     }) {

@@ -567,7 +567,7 @@ const CANCEL_CASES = cases([], {
   },
 });
 
-const OPEN_TRANSACTION_CASES = cases(['work that awaits'], {
+const OPEN_TRANSACTION_CASES = cases(['async callbacks'], {
   async "an open transaction that has enqueued a job doesn't block that job's key"({
     holdfast,
     open,

@@ -212,7 +212,7 @@ export const WORKER_CASES: Case[] = [
       );
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['async callbacks'], {
     async 'a job with atMostOnce does not repeat the work of a lost commit'({
       holdfast,
       own,
