@@ -7,7 +7,7 @@ export const orderingKey: Story = {
   id: 'ordering-key',
   title: 'Jobs wait on an ordering key',
   summary:
-    "Webhooks for the same account have to run one at a time, in order. They wait for each other even though workers are free, and another account's webhook doesn't.",
+    "Webhooks for the same account have to run one at a time, in order. They wait for each other even though workers are free, but another account's webhook runs right away.",
   buttons: { 'Send a burst of webhooks': sendWebhooks },
 };
 

@@ -1,4 +1,4 @@
-/** What the buttons that change something have in common. */
+/** Shared code for action buttons: permission checks, confirmations, and outcome messages. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';

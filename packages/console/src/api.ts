@@ -1,4 +1,4 @@
-/** Requests to the handler of the console, which works on every backend. */
+/** The client for the console's HTTP handler, which works with every backend. */
 import { computed, signal } from '@preact/signals';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
@@ -52,11 +52,10 @@ async function send(api: string, query: Query, init: RequestInit): Promise<Respo
     fetch(`?${search}`, { ...init, headers, redirect: 'manual' }),
   );
   if (response.type === 'opaqueredirect')
-    throw new HoldfastError('unauthenticated', 'reload the page to sign in');
+    throw new HoldfastError('unauthenticated', "You aren't signed in. Reload the page to sign in.");
   if (response.ok) return response;
-  const { type = '', detail = `the response had status ${response.status}` } = await response
-    .json()
-    .catch(() => ({}));
+  const { type = '', detail = `The request failed with HTTP status ${response.status}.` } =
+    await response.json().catch(() => ({}));
   const code = type.replace('urn:holdfast:', '');
   if (code === 'unauthenticated' && isServer.value) loginRequired.value = true;
   throw new HoldfastError(

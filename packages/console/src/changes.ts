@@ -1,4 +1,4 @@
-/** Follows the changes of a key range through the JSON gateway's watch. */
+/** Watches a key range for changes through the JSON gateway. */
 
 import type { KeyRange } from '../../etcd/src/kv/model/range.ts';
 import type { Header } from '../../etcd/src/kv/model/transaction.ts';
@@ -36,9 +36,13 @@ export async function* watchChanges(
   for await (const answer of gateway.stream(WatchService.Watch, { createRequest }, signal)) {
     const { compactRevision, cancelReason } = answer;
     if (compactRevision > 0) {
-      throw new HoldfastError('compacted', 'the server has compacted this part of the history', {
-        compactRevision,
-      });
+      throw new HoldfastError(
+        'compacted',
+        'These changes are no longer available because the server compacted its history.',
+        {
+          compactRevision,
+        },
+      );
     }
     if (answer.canceled) throw watchCancelError(cancelReason);
     const header = headerToModel(answer.header);
@@ -47,7 +51,7 @@ export async function* watchChanges(
     const past = (events[0]?.kv.modRevision ?? 0) <= createdAt;
     yield { header, events, atMs: past ? undefined : Date.now() };
   }
-  throw new HoldfastError('unavailable', 'the server ended the watch');
+  throw new HoldfastError('unavailable', 'The server stopped sending changes.');
 }
 
 /**

@@ -1,4 +1,4 @@
-/** The wall clock as a signal, so that ages and bars are redrawn as time passes, and text for times. */
+/** Formats times, and exposes the clock as a signal so that ages and bars update as time passes. */
 import { signal } from '@preact/signals';
 
 export const now = signal(Date.now());

@@ -1,4 +1,4 @@
-/** Finds in the queues of a survey which replica of a distribution holds which names. */
+/** Works out from the lock queues which replica holds which names in each work distribution. */
 
 import type { LockRequest, Queue } from '../../holdfast/src/backend/contract.ts';
 import { decodeComponent } from '../../holdfast/src/base/url.ts';

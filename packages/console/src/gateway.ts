@@ -1,5 +1,6 @@
 /**
- * A client of the JSON gateway of `holdfast server run`, for what only a server has: keys, leases and the past.
+ * A client for the JSON gateway in `holdfast server run`. It reads the data that only a server
+ * provides: keys, leases, and history.
  */
 
 import {
@@ -91,7 +92,11 @@ export async function orUnavailable<T>(answer: Promise<T>): Promise<T> {
     return await answer;
   } catch (error) {
     if ((error as Error).name === 'AbortError') throw error;
-    throw new HoldfastError('unavailable', "the server isn't responding", { cause: error });
+    throw new HoldfastError(
+      'unavailable',
+      "The server isn't responding. Check that it's running and reachable.",
+      { cause: error },
+    );
   }
 }
 
@@ -129,7 +134,7 @@ export function parseError(body: string): HoldfastError {
   } catch {
     return new HoldfastError(
       'unavailable',
-      `this is not the answer of a Holdfast server: ${body.slice(0, 200)}`,
+      `The response doesn't look like it came from a Holdfast server: ${body.slice(0, 200)}`,
     );
   }
 }

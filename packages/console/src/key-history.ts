@@ -1,4 +1,4 @@
-/** Finds the tenures of a name in the changes of its keys on a server. */
+/** Reconstructs who held a lock, and when, from the server's history of the lock's keys. */
 
 import { parseLockRequest } from '../../etcd/src/backend/data/lock-request.ts';
 import { findQueues } from '../../etcd/src/backend/data/queues.ts';

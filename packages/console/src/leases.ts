@@ -1,4 +1,4 @@
-/** The remaining time of the leases that are on the screen. */
+/** Polls the time remaining on each lease that's on screen. */
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';

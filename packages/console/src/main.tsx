@@ -1,4 +1,4 @@
-/** The entry point of the console: the header, the selected page, and the polling behind them. */
+/** The console's entry point. Renders the header and the selected page, and starts polling. */
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
 import { about, actionCount, isServer } from './api.ts';

@@ -1,4 +1,4 @@
-/** The route of the page as a signal, and links that keep the selected prefix. */
+/** Exposes the current route as a signal, and builds links that keep the selected namespace. */
 import { signal } from '@preact/signals';
 import type { JobId } from '../../holdfast/src/model/jobs.ts';
 import { formatRoute, type Page, parseRoute, type Query, type Route } from './route.ts';

@@ -1,4 +1,4 @@
-/** Which pages apply to what the console is connected to, and where they appear in the navigation. */
+/** Decides which pages are available for the connected stores, and where they go in the menu. */
 import { computed } from '@preact/signals';
 import { about, isServer } from './api.ts';
 import { route } from './navigation.ts';

@@ -1,4 +1,4 @@
-/** Repeats a request of a page while its tab is visible. */
+/** Polls a page's data while its browser tab is visible. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import type { HoldfastError } from '../../holdfast/src/model/errors.ts';

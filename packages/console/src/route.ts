@@ -1,6 +1,6 @@
 /**
- * Routes in the fragment of the address: `#/queue/orders%2F42?below=orders%2F`. They hold all that
- * selects a view, so that a link to it can be shared.
+ * Parses and formats routes in the URL fragment, such as `#/queue/orders%2F42?below=orders%2F`. A
+ * route contains everything that selects a view, so links can be shared.
  */
 import { decodeComponent } from '../../holdfast/src/base/url.ts';
 

@@ -35,7 +35,7 @@ test('lines of a stream are complete, wherever the chunks end', async () => {
   }
 });
 
-test('an error keeps its code, in an answer and in a stream', () => {
+test('an error keeps its code, in both a response and a stream', () => {
   const status = { code: 7, message: 'etcdserver: permission denied' };
   const whole = JSON.stringify({ error: status.message, ...status });
   const inStream = JSON.stringify({ error: { grpc_code: 7, ...status } });
@@ -50,7 +50,7 @@ test('values: JSON indented, text unchanged, binary data in hexadecimal, long on
   expect(formatValue(utf8('[2233887368722057299]'))).toBe('[2233887368722057299]');
   expect(formatValue(utf8('{not json'))).toBe('{not json');
   expect(formatValue(Uint8Array.of(255, 0, 1))).toBe('ff 00 01');
-  expect(formatValue(utf8('x'.repeat(20_005)))).toMatch(/x\n… 5 bytes more$/);
+  expect(formatValue(utf8('x'.repeat(20_005)))).toMatch(/x\n… 5 more bytes$/);
   const nested = '['.repeat(2_000) + ']'.repeat(2_000);
   expect(formatValue(utf8(nested))).toBe(nested);
 });

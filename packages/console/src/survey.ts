@@ -1,4 +1,4 @@
-/** The latest survey of the namespace as a signal. */
+/** Polls the survey, which is a snapshot of the namespace's state, and exposes it as a signal. */
 import { computed, signal } from '@preact/signals';
 import type { HoldfastError } from '../../holdfast/src/model/errors.ts';
 import type { Overview } from '../../holdfast/src/operator/console/protocol.ts';

@@ -1,9 +1,10 @@
 /**
- * The tenures of a name: its holders over time.
+ * Tracks a lock's tenures. A tenure is the period during which one holder had the lock.
  *
- * Our own lock requests tell when they joined the queue and when they began to hold. Changes that arrive while the console
- * watches get the time of the browser. Without either, a tenure ends at the latest when the next one begins, and is marked
- * as estimated.
+ * Holdfast's own lock requests record when they joined the queue and when they got the lock.
+ * Changes that arrive while the console is watching are stamped with the browser's time. If neither
+ * time is available, we only know that a tenure was over by the time the next one started, so it's
+ * marked as estimated.
  */
 
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
@@ -65,7 +66,7 @@ export interface Bar {
   /** Minus infinity if no earlier time is known. */
   readonly fromMs: number;
   readonly toMs: number;
-  /** The tenure may have begun after `fromMs` or ended before `toMs`. */
+  /** Whether the tenure may have started after `fromMs` or finished before `toMs`. */
   readonly estimated: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Throttled calls, and requests that are repeated until they are aborted. */
+/** Helpers for throttling calls, and for polling until a signal aborts. */
 import { HoldfastError } from '../../holdfast/src/model/errors.ts';
 
 /** The least time between two redraws. */

@@ -1,11 +1,11 @@
-/** Keys and values as text: JSON indented, other text unchanged, binary data in hexadecimal. */
+/** Formats keys and values for display. JSON is indented, and binary data is shown as hex. */
 import { type Bytes, equalBytes, text, toHex, utf8 } from '../../holdfast/src/base/bytes.ts';
 
 const SHOWN_MAX = 20_000;
 const INDENTED_MAX = 10 * SHOWN_MAX;
 
 export function formatValue(value: Bytes): string {
-  const rest = value.length > SHOWN_MAX ? `\n… ${value.length - SHOWN_MAX} bytes more` : '';
+  const rest = value.length > SHOWN_MAX ? `\n… ${value.length - SHOWN_MAX} more bytes` : '';
   const shown = value.subarray(0, SHOWN_MAX);
   try {
     // With `stream` the decoder leaves out a character that the limit has cut in two.

@@ -1,4 +1,4 @@
-/** Tests which requests reach the data and the actions of the console, standalone and on a server. */
+/** Tests access control for the console's data and actions, both standalone and on a server. */
 
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';

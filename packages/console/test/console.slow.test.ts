@@ -1,4 +1,4 @@
-/** Tests the console in a real browser, with a real server and locks of real clients. */
+/** Tests the console in a real browser, against a real server with real clients holding locks. */
 
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -125,7 +125,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await cells('api-7').toContain('acme/1');
   });
 
-  test('a late write of a former holder shows on the bar of its lock, and in the list', async () => {
+  test('shows a stale write on the timeline and in the list of rejected writes', async () => {
     const late = await locks.acquire('printer');
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
@@ -137,7 +137,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     locks.reportRejection({ ...refused, token: late.token, mark: next.token });
     const title = page.locator('.rejection title');
     await title.waitFor({ state: 'attached' });
-    const told = `rejected: token ${late.token} < ${next.token}, .* after it lost the lock, by api-7, at file pages`;
+    const told = `rejected: token ${late.token} < ${next.token}, api-7 tried to write to file pages .* after it lost the lock`;
     expect(await title.textContent()).toMatch(new RegExp(told));
     await page.getByRole('link', { name: 'Rejected writes' }).click();
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
@@ -364,7 +364,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await menu.locator('[aria-current]').textContent()).toBe('Server');
   });
 
-  test('fits on a phone, also in dark mode', async () => {
+  test('fits on a phone, including in dark mode', async () => {
     await runOnce(locks, 'billing', () => {}, { timeZone: 'Europe/Berlin' });
     await locks.acquire('orders/42');
     const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
@@ -401,7 +401,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('button', { name: 'holds the lock, paused' }).waitFor();
     });
 
-    test('one button pauses the holder for long enough that its write comes late', async () => {
+    test('one button pauses the holder for long enough that its write is stale', async () => {
       const page = await open('simulator/#/run?scenario=algorithms&at=0');
       await page.getByRole('button', { name: 'Pause the holder' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();
@@ -518,7 +518,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
   });
 
-  test.skipIf(!installed('openssl'))('works over TLS, on the port of gRPC', async () => {
+  test.skipIf(!installed('openssl'))('works over TLS, on the gRPC port', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
     const [cert, key] = [join(directory, 'cert.pem'), join(directory, 'key.pem')];
     const made = ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1'];
@@ -557,7 +557,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.close();
   });
 
-  test('shows a lost connection and reconnects by itself', async () => {
+  test('shows a lost connection and reconnects automatically', async () => {
     const { port } = fixture.server;
     await locks.acquire('printer');
     const page = await open('#/queue/printer');

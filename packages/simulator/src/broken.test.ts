@@ -19,8 +19,8 @@ describe.each(MISTAKES)('$name', (mistake) => {
 test('a step says what reached a member and what it did', () => {
   const steps = findDamage(MISTAKES[1]!, MISTAKES[1]!.seed)!;
   expect(steps.slice(0, 4).map(describeStep)).toEqual([
-    '     2.1 ms  member 1 wants to enter; sends REQUEST (time 1) to 0',
-    '     7.8 ms  member 0 wants to enter; sends REQUEST (time 1) to 1',
+    '     2.1 ms  member 1 requests the lock; sends REQUEST (time 1) to 0',
+    '     7.8 ms  member 0 requests the lock; sends REQUEST (time 1) to 1',
     '    14.6 ms  member 0 receives REQUEST (time 1) from 1; sends REPLY (time 2) to 1',
     '    21.2 ms  member 1 receives REPLY (time 2) from 0; ENTERS',
   ]);

@@ -1,4 +1,4 @@
-/** The algorithms with what they need, what they tolerate and what they cost. */
+/** Lists every algorithm with its requirements, the faults it tolerates, and its costs. */
 import { bully } from './algorithms/bully.ts';
 import { changRoberts } from './algorithms/chang-roberts.ts';
 import { coordinator } from './algorithms/coordinator.ts';
@@ -24,12 +24,10 @@ export interface KnownAlgorithm {
   /** How it works, and where it differs from the textbook version. */
   readonly note: string;
   readonly purpose: 'lock' | 'election';
-  /**
-   * `patienceMs` is longer than any member waits for an answer while nothing fails. Deadlines are derived from it.
-   */
+  /** Timeouts are derived from `patienceMs`, which is longer than any fault-free response takes. */
   make(patienceMs: number, members: number): Algorithm;
   readonly tolerates: readonly (FaultKind | Disorder)[];
-  /** Whether a holder's time ends by itself. Then a paused one may believe too long that it holds the lock. */
+  /** Whether the lock expires. If so, a paused holder may think it still has an expired lock. */
   readonly hasDeadline: boolean;
   /** The numbers of members with which it can run. By default any. */
   readonly sizes?: readonly number[];
@@ -199,6 +197,6 @@ export function canRunWith({ sizes, membersMin = 2 }: KnownAlgorithm, members: n
 
 export function findAlgorithm(name: string): KnownAlgorithm {
   const found = CATALOG.find((known) => known.name === name);
-  if (!found) throw new RangeError(`no algorithm "${name}"`);
+  if (!found) throw new RangeError(`There's no algorithm named "${name}".`);
   return found;
 }

@@ -1,4 +1,4 @@
-/** The table of costs: what every algorithm should cost by theory, beside what it costs in a run. */
+/** Builds the table that compares each algorithm's predicted and measured costs. */
 import { CATALOG, canRunWith, type KnownAlgorithm } from './catalog.ts';
 import { type MeasuredCost, measureCost } from './measure.ts';
 import { ELECTIONS, measureElection } from './measure-election.ts';
@@ -10,7 +10,7 @@ export interface Row {
   readonly members: number;
   readonly theory: Cost;
   readonly measured: Cost;
-  /** Exactly with constant delays, otherwise within the interval of 99.9 %. */
+  /** The match must be exact with constant delays, or else within the 99.9% confidence interval. */
   readonly isEqual: boolean;
 }
 
@@ -30,7 +30,7 @@ const DELAY_MS = 8;
 const WRITE_MS = 1;
 const SITUATIONS: Readonly<Record<Load, string>> = {
   light: 'one request at a time',
-  saturated: 'all ask again at once',
+  saturated: 'constant contention',
   two: 'two members alternate',
 };
 

@@ -1,6 +1,7 @@
 /**
- * The form of every algorithm in the simulator: a machine that takes an input and returns outputs. It reads no clock,
- * sends nothing itself and has no randomness of its own, so the simulator, a test and a browser run the same code.
+ * The interface that every simulated algorithm implements: a state machine that takes an input and
+ * returns outputs. It doesn't read a clock, send messages, or generate its own randomness, so the
+ * same code runs in the terminal, in tests, and in a browser.
  */
 import type { Random } from '../../holdfast/src/base/random.ts';
 
@@ -17,9 +18,9 @@ export interface Member {
   readonly id: number;
   readonly members: number;
   readonly random: Random;
-  /** The number of earlier starts of this member. A real process would keep it on its disk. */
+  /** How many times this member has started before. A real process would store this on disk. */
   readonly incarnation: number;
-  /** The members that it can reach now, as the beacons of a radio tell it. Beacons are not counted as messages. */
+  /** Returns the members in range, as radio beacons would. Beacons don't count as messages. */
   findNeighbors(): number[];
 }
 
@@ -28,7 +29,7 @@ export type Input<M extends Message = Message> =
   | { readonly type: 'start' }
   /** The application wants the lock, or an election is needed. */
   | { readonly type: 'request' }
-  /** The application has finished. Comes only between `enter` and `exit`. */
+  /** The application is done with the lock. Only occurs between `enter` and `exit`. */
   | { readonly type: 'release' }
   | { readonly type: 'message'; readonly from: number; readonly message: M }
   | { readonly type: 'timer'; readonly name: string };
@@ -40,9 +41,9 @@ export type Output<M extends Message = Message, Durable = unknown> =
   | { readonly type: 'write'; readonly record: Durable }
   /** Sets the timer `name` to a time on the member's clock, or clears it. */
   | { readonly type: 'timer'; readonly name: string; readonly at: number | undefined }
-  /** From this moment the member believes that it holds the lock, or that it leads. */
+  /** From now on, the member thinks it's the lock holder or the leader. */
   | { readonly type: 'enter'; readonly token: number | undefined }
-  /** The member stops believing so. */
+  /** The member no longer thinks it's the lock holder or the leader. */
   | { readonly type: 'exit' };
 
 /** What a member knows about its part in an election. The page shows it beside the member. */
@@ -52,7 +53,7 @@ export interface Standing {
   /** The highest ballot that the member has promised to respect. */
   readonly ballot?: number;
   readonly votedFor?: number | undefined;
-  /** When the vote ends, on the member's clock. A vote in a term does not end. */
+  /** When the vote expires, on the member's clock. Votes in a Raft term don't expire. */
   readonly voteEndsAt?: number;
   /** The number of votes that a candidate or leader has received. */
   readonly votes?: number;

@@ -1,4 +1,4 @@
-/** Measures what an election costs while no further member fails. */
+/** Measures what an election costs if no more members fail while it runs. */
 import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
 import { bully } from './algorithms/bully.ts';
 import { changRoberts } from './algorithms/chang-roberts.ts';

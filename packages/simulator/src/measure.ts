@@ -1,6 +1,7 @@
 /**
- * Measures what an entry costs. Requests come in an order in which every member follows every other one equally often. So with
- * constant delays the result equals the closed form, not only on average.
+ * Measures what it costs to acquire a lock. Requests are ordered so that each member follows every
+ * other member equally often. With constant delays, that makes the result match theory exactly, not
+ * just on average.
  */
 import type { KnownAlgorithm } from './catalog.ts';
 import type { Cost, Group, Load } from './theory/costs.ts';
@@ -11,7 +12,7 @@ import type { Setup, Workload } from './world/setup.ts';
 import { World } from './world/world.ts';
 
 export interface MeasuredCost extends Cost {
-  /** The distance that the mean of many random values has from the true one at most, in 99.9 % of all cases. */
+  /** The margin of error for a measured mean, at 99.9% confidence. */
   readonly errors: Cost;
 }
 
@@ -108,7 +109,7 @@ export function mean(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length;
 }
 
-/** Half the width of the interval of 99.9 %. */
+/** Half the width of the 99.9% confidence interval. */
 export function meanError(values: readonly number[]): number {
   const center = mean(values);
   const variance = mean(values.map((value) => (value - center) ** 2));

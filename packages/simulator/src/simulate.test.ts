@@ -20,14 +20,14 @@ const setup: Setup = {
 };
 
 describe('simulate', () => {
-  test('the same seed repeats every event, another one does not', () => {
+  test("the same seed reproduces every event, and a different seed doesn't", () => {
     const traceOf = (seed: number): unknown =>
       simulate({ ...setup, seed }, { entries: 20, isTraced: true }).trace;
     expect(traceOf(1)).toEqual(traceOf(1));
     expect(traceOf(1)).not.toEqual(traceOf(2));
   });
 
-  test('a fault that is made by hand can be repeated by its setup', () => {
+  test('an injected fault can be reproduced by adding it to the setup', () => {
     const fault = { atMs: 450, type: 'pause', member: 1, forMs: 1_550, clock: 'runs' } as const;
     const eventsOf = (changes: Partial<Setup>, byHand: readonly Fault[]): GroupEvent[] => {
       const events: GroupEvent[] = [];

@@ -1,4 +1,4 @@
-/** Runs a setup to its end, and returns what was measured and what went wrong. */
+/** Runs a setup to completion, and returns its measurements and any violations. */
 import { ExclusionCheck } from './checks/exclusion.ts';
 import { ProgressCheck } from './checks/progress.ts';
 import type { Observer, TraceEvent } from './world/events.ts';

@@ -1,4 +1,4 @@
-/** Turns the events of a run into steps that a person can read: what reached a member, and what the member did then. */
+/** Turns a run's events into readable steps that show what a member received and how it reacted. */
 import type { TraceEvent } from './world/events.ts';
 import type { Fault } from './world/setup.ts';
 
@@ -54,21 +54,23 @@ export function describeStep({ cause, effects }: Step): string {
 function describe(event: TraceEvent): string {
   switch (event.type) {
     case 'request':
-      return `member ${event.member} wants to enter`;
+      return `member ${event.member} requests the lock`;
     case 'enter':
       return event.token === undefined ? 'ENTERS' : `ENTERS with token ${event.token}`;
     case 'exit':
-      return event.why === 'released' ? `member ${event.member} leaves` : `has ${event.why}`;
+      return event.why === 'released'
+        ? `member ${event.member} releases the lock`
+        : `has ${event.why}`;
     case 'effect':
-      return `the resource ${event.isAccepted ? 'accepts' : 'refuses'} a write of member ${event.member}`;
+      return `the resource ${event.isAccepted ? 'accepts' : 'rejects'} a write from member ${event.member}`;
     case 'resume':
-      return `member ${event.member} continues`;
+      return `member ${event.member} resumes`;
     case 'receive':
       return `member ${event.to} receives ${describeMessage(event.message)} from ${event.from}`;
     case 'timer':
-      return `member ${event.member}: its timer "${event.name}" ends`;
+      return `member ${event.member}'s "${event.name}" timer fires`;
     case 'write':
-      return 'stores its record';
+      return 'saves its state to disk';
     case 'fault':
       return describeFault(event.fault);
     case 'send':
@@ -81,14 +83,14 @@ function describeFault(fault: Fault): string {
     case 'crash':
       return `member ${fault.member} crashes`;
     case 'restart':
-      return `member ${fault.member} starts again; its disk is ${fault.memory}`;
+      return `member ${fault.member} restarts ${fault.memory === 'kept' ? 'with' : 'without'} its saved state`;
     case 'pause':
       return `member ${fault.member} is paused for ${fault.forMs} ms`;
     case 'delay':
-      return `the messages of member ${fault.member} are delayed for ${fault.forMs} ms`;
+      return `messages to and from member ${fault.member} are delayed for ${fault.forMs} ms`;
     case 'partition':
       return fault.groups.length === 0
-        ? 'the network is repaired'
+        ? 'the partition heals'
         : `the network splits into ${fault.groups.map((group) => group.join('+')).join(' and ')}`;
   }
 }

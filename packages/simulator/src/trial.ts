@@ -1,4 +1,6 @@
-/** Runs an algorithm once, with random faults of the kinds that it claims to tolerate, and says what went wrong. */
+/**
+ * Runs an algorithm once under random faults that it claims to tolerate, and reports violations.
+ */
 import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
 import type { KnownAlgorithm } from './catalog.ts';
 import { findProblems, type Problem } from './checks/problems.ts';

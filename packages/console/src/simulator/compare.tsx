@@ -1,4 +1,4 @@
-/** Compares the algorithms: messages against the number of members, and what faults do to each of them. */
+/** Compares how the algorithms' message counts grow with group size, and how they handle faults. */
 import { signal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';

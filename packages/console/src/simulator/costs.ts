@@ -1,4 +1,4 @@
-/** What the comparison of costs covers. */
+/** The group sizes and loads that the cost comparison uses. */
 import type { KnownAlgorithm } from '../../../simulator/src/catalog.ts';
 import type { Load } from '../../../simulator/src/theory/costs.ts';
 

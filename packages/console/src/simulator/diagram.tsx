@@ -1,4 +1,4 @@
-/** The canvas of a run, with a button for each member beside its row. */
+/** The canvas for a run's space-time diagram, with a button next to each member's row. */
 import { effect } from '@preact/signals';
 import type { JSX, RefObject } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';

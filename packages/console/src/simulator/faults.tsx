@@ -1,4 +1,4 @@
-/** Buttons that pause, crash, delay and separate members at the time shown, and the list of what was done. */
+/** Buttons that inject a fault at the current playback time, and the list of injected faults. */
 import type { JSX } from 'preact';
 import { allMembers } from '../../../simulator/src/machine.ts';
 import { describeFaults } from './narration.ts';

@@ -1,4 +1,4 @@
-/** The fields that choose a run. */
+/** The form fields for choosing a run. */
 import type { ComponentChildren, JSX } from 'preact';
 import type { RunState } from './run-state.ts';
 import { findSystem, findVariant, SYSTEMS } from './systems.ts';

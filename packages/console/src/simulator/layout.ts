@@ -1,4 +1,4 @@
-/** Where members and the resource stand on the stage, so that none covers another. All lengths are pixels. */
+/** Positions the members and the resource so that they don't overlap. Lengths are in pixels. */
 import type { Area } from '../../../simulator/src/world/places.ts';
 
 export type Point = readonly [x: number, y: number];

@@ -1,4 +1,4 @@
-/** A member on the stage: a disc with its timer as a ring, and its role, term and vote in words. */
+/** Draws a member as a disc, with a ring for its timer and labels for its role, term, and vote. */
 import type { JSX } from 'preact';
 import type { Layout } from './layout.ts';
 import type { MemberNow } from './moment.ts';

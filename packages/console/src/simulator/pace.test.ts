@@ -24,6 +24,6 @@ test('playing passes through every simulated time in order, and stops at the end
   expect(toSimulated(pace, 1e9)).toBe(100_000);
 });
 
-test('a sentence at the very end of a run takes no time', () => {
+test("a caption at the very end of a run doesn't extend playback", () => {
   expect(makePace(stops, [], 50_000).flat().every(Number.isFinite)).toBe(true);
 });

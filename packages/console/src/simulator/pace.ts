@@ -1,6 +1,6 @@
 /**
- * The speed at which a run is played. Runs last from a second to days, so the page slows down until each sentence can be read,
- * and hurries through times in which nothing happens. The order of events stays that of the simulation.
+ * Controls playback speed. A run can cover anything from a second to days, so playback slows down
+ * for each caption and speeds through idle periods. It never reorders events.
  */
 import { countUntil } from './search.ts';
 

@@ -1,4 +1,4 @@
-/** Turns the events of a run into what a diagram shows: periods of each member, messages, and writes to the resource. */
+/** Turns a run's events into diagram data: each member's states over time, messages, and writes. */
 import type { Overlap } from '../../../simulator/src/checks/exclusion.ts';
 import type { Link, Message } from '../../../simulator/src/machine.ts';
 import type { AppliedPurge } from '../../../simulator/src/scenarios/cdn.ts';

@@ -1,4 +1,4 @@
-/** The run that the page shows and the time at which it stands. Only the functions of this file change them. */
+/** Holds the current run and playback position. Only the functions in this file change them. */
 import { batch, computed, effect, signal } from '@preact/signals';
 import type { Fault } from '../../../simulator/src/world/setup.ts';
 import { toPlayed, toSimulated } from './pace.ts';
@@ -176,7 +176,7 @@ function simulate(): () => void {
   });
 }
 
-/** A hidden tab gets no frames. The run must not jump ahead when the tab is shown again. */
+/** Hidden tabs don't get animation frames, and playback shouldn't jump when the tab returns. */
 const FRAME_MS_MAX = 250;
 
 function play(): (() => void) | undefined {

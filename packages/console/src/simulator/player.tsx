@@ -1,4 +1,4 @@
-/** The controls of time: play and stop, the slider, the speed, and how much the diagram shows. */
+/** The playback controls: play and stop, the time slider, speed, and zoom. */
 import type { JSX } from 'preact';
 import { Select } from './fields.tsx';
 import {

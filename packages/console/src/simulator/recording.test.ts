@@ -1,4 +1,4 @@
-/** Tests what the page tells and shows of real runs. */
+/** Tests the captions and pictures that the page produces for real runs. */
 import { expect, test } from 'vitest';
 import { findMoment } from './moment.ts';
 import { toPlayed } from './pace.ts';
@@ -13,7 +13,7 @@ const open = (query: Record<string, string> = {}): Recording =>
 const tell = ({ sentences, opensAtMs }: Recording): string[] =>
   sentences.filter(({ atMs }) => atMs >= opensAtMs).map(({ text }) => text);
 
-test('the first run tells of a pause, a takeover, and a rejected write within 15 seconds', () => {
+test('the first run narrates a pause, a takeover, and a rejected write within 15 seconds', () => {
   const recording = open();
   expect(tell(recording)).toEqual([
     'Member B writes with fencing token 1, and the database accepts it.',
@@ -34,7 +34,7 @@ test('without the guard, the same write overwrites newer data', () => {
   );
 });
 
-test('the harm stays in the resource for as long as it takes to read of it', () => {
+test('the resource shows stale data for long enough to read the caption', () => {
   const { writes, pace } = open({ guard: 'no' });
   const late = writes.findIndex(({ result }) => result === 'stale');
   expect(toPlayed(pace, writes[late + 1]!.atMs) - toPlayed(pace, writes[late]!.atMs)).toBeCloseTo(

@@ -1,4 +1,4 @@
-/** Simulates a run, and prepares all that the page needs to play it. */
+/** Simulates a run, and prepares everything that the page needs to play it back. */
 import { listAppliedPurges } from '../../../simulator/src/scenarios/cdn.ts';
 import { type Figure, measureRun } from '../../../simulator/src/scenarios/index.ts';
 import { simulate } from '../../../simulator/src/simulate.ts';

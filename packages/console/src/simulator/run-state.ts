@@ -1,4 +1,7 @@
-/** What determines a run and its view. All of it is in the address, so that a link shows the same moment of the same run. */
+/**
+ * The state that defines a run and how it's displayed. It's all stored in the URL, so a shared link
+ * opens the same run at the same moment.
+ */
 import type { Fault, Setup } from '../../../simulator/src/world/setup.ts';
 import { findSystem, findVariant, OPENING } from './systems.ts';
 

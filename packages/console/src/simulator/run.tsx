@@ -1,4 +1,4 @@
-/** The first page: a run that plays by itself, and that the reader can change and break by hand. */
+/** The simulator's main page, which plays a run automatically and lets you inject faults. */
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { Diagram } from './diagram.tsx';

@@ -1,4 +1,4 @@
-/** How each system appears on the page: what its members look like, and what members, lock and resource are called. */
+/** Each scenario's picture and icon, and its names for the members, the lock, and the resource. */
 import { FIRST_CACHE } from '../../../simulator/src/scenarios/cdn.ts';
 import { MEMBERS_MAX } from './picture.ts';
 

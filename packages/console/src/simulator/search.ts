@@ -1,4 +1,4 @@
-/** Finds a time in a sorted list. Each frame does so in lists with many thousand items. */
+/** Binary search by time. Every animation frame searches lists with thousands of items. */
 
 /** The number of items whose time is at most `atMs`. */
 export function countUntil<T>(

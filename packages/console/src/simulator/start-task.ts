@@ -21,7 +21,8 @@ export function startTask<Name extends keyof Tasks>(
     worker.postMessage({ name, input });
     return () => worker.terminate();
   } catch {
-    taskError.value = 'Simulations need this page from a web server, not from a file.';
+    taskError.value =
+      "The simulator can't run from a local file. Open this page through a web server.";
     return () => {};
   }
 }

@@ -1,4 +1,4 @@
-/** Reads term, vote and the most telling timer of a member from its simulated host. */
+/** Reads a member's term, vote, and most relevant timer from its simulated host. */
 import type { Algorithm, Standing } from '../../../simulator/src/machine.ts';
 import type { Host } from '../../../simulator/src/world/host.ts';
 

@@ -1,4 +1,4 @@
-/** A table that scrolls by itself on a narrow screen. The first cell of each row names the row. */
+/** A table that scrolls sideways on narrow screens. Each row's first cell is its header. */
 import type { ComponentChildren, JSX } from 'preact';
 
 export function Table(props: {

@@ -1,4 +1,4 @@
-/** For scenarios with long delays: the message that's in flight, how long it still needs, and how many wait behind it. */
+/** Shows the message in flight, its remaining delay, and how many messages are queued behind it. */
 import type { JSX } from 'preact';
 import { formatFigure } from '../../../simulator/src/scenarios/format.ts';
 import type { Layout } from './layout.ts';

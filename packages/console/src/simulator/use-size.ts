@@ -1,4 +1,4 @@
-/** Follows the size of an element. */
+/** A hook that tracks an element's size. */
 import { type ReadonlySignal, useSignal } from '@preact/signals';
 import type { RefObject } from 'preact';
 import { useEffect } from 'preact/hooks';

@@ -1,4 +1,4 @@
-/** How the page writes members, tokens and times. */
+/** Formats members, tokens, and times for display. */
 
 /** Members have letters, so that every number on the page is a token, a term or a time: A to Z, then AA, AB and so on. */
 export function formatMember(member: number): string {

@@ -1,4 +1,4 @@
-/** The form that takes a lock from a holder. */
+/** The form for breaking a lock, which forcibly takes it away from its holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';

@@ -1,4 +1,4 @@
-/** What the bars on the page of a lock mean. */
+/** Legends for the bars on a lock's page. */
 import type { JSX } from 'preact';
 
 export function LeaseLegend(): JSX.Element {

@@ -1,4 +1,4 @@
-/** The locks page: every lock, election, semaphore and group, with its holders. */
+/** The locks page, which lists every lock, election, semaphore, and group with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';

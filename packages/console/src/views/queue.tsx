@@ -1,4 +1,4 @@
-/** The page of one lock or election: its holders, its waiters, and its history. */
+/** The page for one lock or election, with its holders, waiters, and history. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';

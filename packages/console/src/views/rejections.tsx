@@ -15,7 +15,7 @@ const COLUMNS: readonly Column<RejectedWrite>[] = [
     title: 'Tokens',
     cell: ({ token, mark }) => (
       <code>
-        {token} {mark && `${token < mark ? '<' : 'against'} ${mark}`}
+        {token} {mark && `${token < mark ? '<' : 'vs.'} ${mark}`}
       </code>
     ),
     width: '2fr',

@@ -1,4 +1,4 @@
-/** All schedules, and the history and controls of one in the database. */
+/** The list of schedules, and the page with a database schedule's history and controls. */
 import type { ComponentChildren, JSX } from 'preact';
 import {
   describeLastRun,

@@ -1,4 +1,4 @@
-/** The server page: readiness, alarms, size and metrics. */
+/** The server page, which shows readiness, alarms, database size, and metrics. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { ClusterService, MaintenanceService } from '../../../etcd/src/wire/messages/methods.ts';

@@ -1,4 +1,4 @@
-/** Tenures over time, one row for each client. A gap is a time without a holder. */
+/** A timeline of who held a lock, with one row per client. A gap means that nobody held it. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
@@ -86,7 +86,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
             </span>
           ))}
         </div>
-        <svg height={height + 24} role="img" aria-label="holders over time">
+        <svg height={height + 24} role="img" aria-label="Lock holders over time">
           <Ticks fromMs={fromMs} toMs={toMs} height={height} />
           {seen.map(
             (row, i) =>
@@ -201,8 +201,8 @@ function describeRejection(
 ): string {
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
-  const often = times > 1 ? `, ${times} times` : '';
-  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after it lost the lock, by ${client}, at ${guard} ${resource}${often}`;
+  const often = times > 1 ? ` (${times} attempts)` : '';
+  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${client} tried to write to ${guard} ${resource} ${late} after it lost the lock${often}`;
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {

@@ -61,7 +61,7 @@ describe('advice that an engineer can follow', () => {
   test('2 servers get a third machine', () => {
     const { steps, notes } = ask({ members: 2, troubles: ['crash', 'partition'] });
     expect(steps.Backend).toContain('a third machine');
-    expect(notes).toContain('the runs add a third one');
+    expect(notes).toContain('the simulation adds a third');
   });
 
   test('3 regions without a guard get a lockDelay, and wait for the replication', () => {
@@ -98,14 +98,14 @@ describe('advice that an engineer can follow', () => {
     const { title, code, notes } = ask({ members: 4, liars: 2 });
     expect(title).toContain('7 witnesses');
     expect(code).toContain('{ locks, witnesses }');
-    expect(notes).toContain("the runs don't include any");
+    expect(notes).toContain("the simulation doesn't include any");
   });
 
   test('5 rovers get an algorithm with a TTL of many round trips', () => {
     const { use, steps } = ask({ delayMs: 600_000 });
     expect([use, steps.TTL]).toEqual([
       'algorithm',
-      expect.stringMatching(/^200 min, as in the runs/),
+      expect.stringMatching(/^200 min in the simulation/),
     ]);
   });
 

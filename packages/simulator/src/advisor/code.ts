@@ -1,4 +1,4 @@
-/** The programs that the advisor recommends. `work`, `pool` and `redis` belong to the reader. */
+/** The code samples that the advisor recommends. The user supplies `work`, `pool`, and `redis`. */
 import type { Situation } from './situation.ts';
 
 export const TRANSACTION_CODE = `const tx = await pool.connect();

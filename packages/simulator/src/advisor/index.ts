@@ -1,6 +1,7 @@
 /**
- * Recommends a way of coordinating. It runs every algorithm for locks in the described situation, and ranks them: first those
- * that are safe and designed for its faults, then those that recover from a fault, then by cost.
+ * Recommends a way to coordinate by running every lock algorithm in the user's situation.
+ * Algorithms are ranked first by whether they're safe and designed for the situation's faults, then
+ * by whether they recover from a fault, and finally by cost.
  */
 import { CATALOG, canRunWith, findAlgorithm, type KnownAlgorithm } from '../catalog.ts';
 import { formatFigure } from '../scenarios/format.ts';
@@ -155,13 +156,13 @@ function notesFor(situation: Situation, isSolved: boolean): string[] {
   const notes: string[] = [];
   if (!isSolved) notes.push('No algorithm stays both safe and available under these faults.');
   if (needsThirdMember(situation)) {
-    notes.push("Two members can't break a tie, so the runs add a third one.");
+    notes.push("Two members can't break a tie, so the simulation adds a third.");
   }
   if (situation.members > SIMULATED_MEMBERS_MAX)
     notes.push(`Costs were measured with ${SIMULATED_MEMBERS_MAX} members.`);
   if (situation.liars > 0)
     notes.push(
-      "None of these algorithms tolerates Byzantine members, and the runs don't include any.",
+      "None of these algorithms tolerates Byzantine members, and the simulation doesn't include any.",
     );
   return notes;
 }

@@ -1,4 +1,4 @@
-/** Runs an algorithm in a situation: what an entry costs there, and what goes wrong when something fails. */
+/** Measures what an algorithm costs in a given situation, and what goes wrong under faults. */
 import type { KnownAlgorithm } from '../catalog.ts';
 import { measureCost } from '../measure.ts';
 import { type Outcome, simulate } from '../simulate.ts';

@@ -1,4 +1,7 @@
-/** Turns a situation into something to use: a backend, a TTL, protection against stale writes, and the code. */
+/**
+ * Turns a situation into a recommendation: a backend, a TTL, protection against stale writes, and
+ * sample code.
+ */
 import { formatFigure } from '../scenarios/format.ts';
 import { type Backend, GUARD_CODE, TRANSACTION_CODE, writeCode } from './code.ts';
 import { needsMajority, needsThirdMember, patienceMs, type Situation } from './situation.ts';
@@ -70,7 +73,7 @@ function planBackend(situation: Situation): Plan {
       : 'a guard';
   const queue =
     situation.load === 'saturated'
-      ? ` At the back of the queue: ${format((situation.members - 1) * grantMs)} plus the time that the others hold the lock.`
+      ? ` The last member in line waits ${format((situation.members - 1) * grantMs)} plus the time that the others hold the lock.`
       : '';
   return {
     use: backend,
@@ -135,15 +138,15 @@ function describeProtection({ liars, checksTokens, resource }: Situation): strin
     return `Run ${3 * liars + 1} witnesses on separate machines, and send every write through an HTTP guard that requires ${2 * liars + 1} signatures. Holders must be honest: no lock stops a holder from writing wrong data. See docs/guides/witnesses.md.`;
   }
   if (checksTokens)
-    return `The guard rejects them, however long the pause. To set it up, see ${GUIDES[resource]}.`;
-  return `When a holder is lost, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits just as long before releasing the lock. A longer pause still does damage, so set the delay above your longest pause. Only a guard is safe: docs/guides/why-fencing.md.`;
+    return `The guard rejects them, even after a long pause. To set it up, see ${GUIDES[resource]}.`;
+  return `If a holder's lease expires, lockDelay makes the next holder wait ${LOCK_DELAY_S} s so that writes still in flight can finish. The code below also waits that long before it releases the lock after a failed write. A longer pause still does damage, so set the delay above your longest pause. Only a guard fully protects you. See docs/guides/why-fencing.md.`;
 }
 
 function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winner): Plan {
   const { load, liars } = situation;
   return {
     use: 'algorithm',
-    title: `Build "${name}" into the members${needsThirdMember(situation) ? ', and add a third one' : ''}`,
+    title: `Build "${name}" into the members${needsThirdMember(situation) ? ', and add a third member' : ''}`,
     steps: [
       [
         'Backend',
@@ -152,7 +155,7 @@ function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winn
       [
         'TTL',
         hasDeadline
-          ? `${format(5 * patienceMs(situation))}, as in the runs, which allow for many lost messages. It needs at least your longest task plus two round trips.`
+          ? `${format(5 * patienceMs(situation))} in the simulation, which allows for many lost messages. Your TTL must cover at least your longest task plus two round trips.`
           : 'None. The others wait until the holder releases.',
       ],
       [
@@ -163,7 +166,7 @@ function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winn
       ],
       [
         'Wait',
-        `${format(waitMs)} ${load === 'light' ? 'for an uncontended lock' : 'per handoff'}, measured in the runs.`,
+        `${format(waitMs)} ${load === 'light' ? 'for an uncontended lock' : 'per handoff'}, measured in the simulation.`,
       ],
     ],
     code: hasDeadline ? GUARD_CODE : '',

@@ -1,9 +1,11 @@
 /**
- * H. Garcia-Molina, "Elections in a Distributed Computing System", IEEE Transactions on Computers C-31(1), 1982.
+ * The Bully election. H. Garcia-Molina, "Elections in a Distributed Computing System", IEEE
+ * Transactions on Computers C-31(1), 1982.
  *
- * The member with the highest number that is alive leads. A member that misses the leader asks all higher ones, and leads if
- * none of them answers in time. This is correct only while every answer arrives within `answerWithinMs`. During a partition
- * each side has a leader, so this election alone must not protect anything.
+ * The highest-numbered live member is the leader. A member that stops hearing from the leader sends
+ * ELECTION to every higher member, and takes over if none of them responds. This is only correct if
+ * every response arrives within `answerWithinMs`. During a partition, each side elects its own
+ * leader, so never rely on this election alone to protect a resource.
  */
 import {
   type Algorithm,
@@ -23,9 +25,9 @@ export interface BullyMessage {
 }
 
 export interface BullyOptions {
-  /** Must exceed a round trip. */
+  /** How long to wait for a higher member to respond. Must be longer than a round trip. */
   readonly answerWithinMs: number;
-  /** The leader announces itself again so often, and the others elect when it does not. By default never. */
+  /** The leader's heartbeat interval. A missed heartbeat triggers an election. Off by default. */
   readonly announceEveryMs?: number;
 }
 
@@ -63,7 +65,7 @@ export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage
       : [announcement, setTimer('announce', now + announceEveryMs)];
   }
 
-  /** A higher member leads. */
+  /** Accepts a higher member as the leader. */
   function follow(state: BullyState, now: number): Outputs {
     const outputs: Output<BullyMessage, never>[] = ['no answer', 'no leader'].map(clearTimer);
     if (state.isLeading) outputs.push(EXIT, clearTimer('announce'));
@@ -81,7 +83,8 @@ export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage
     step(state, input, now) {
       switch (input.type) {
         case 'start':
-          // The present leader does not announce itself to higher members.
+          // The current leader only announces itself to lower members, so a restarted member can't
+          // count on hearing from it.
           return state.self.incarnation > 0 ? elect(state, now) : NOTHING;
         case 'request':
           return elect(state, now);
@@ -91,7 +94,8 @@ export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage
               return [send(input.from, { type: 'ANSWER' }), ...elect(state, now)];
             case 'ANSWER':
               if (!state.isElecting) return NOTHING;
-              // The higher member elects, too. It needs at most this long to announce the result.
+              // The higher member is now running its own election, so give it time to announce the
+              // result.
               return [clearTimer('no answer'), setTimer('no leader', now + 2 * answerWithinMs)];
             case 'COORDINATOR':
               return follow(state, now);

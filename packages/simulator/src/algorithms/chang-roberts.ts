@@ -1,9 +1,10 @@
 /**
- * E. Chang and R. Roberts, "An Improved Algorithm for Decentralized Extrema-Finding in Circular Configurations of Processes",
- * CACM 22(5), 1979.
+ * The Chang–Roberts ring election. E. Chang and R. Roberts, "An Improved Algorithm for
+ * Decentralized Extrema-Finding in Circular Configurations of Processes", CACM 22(5), 1979.
  *
- * Numbers travel around a ring in one direction, and each member lets only higher numbers pass. The number that returns to
- * its member wins. No member may fail during an election.
+ * IDs travel around a ring in one direction, and each member only forwards IDs higher than its own.
+ * The member whose ID makes it all the way around wins. Assumes that no member fails during an
+ * election.
  */
 import { type Algorithm, enter, NOTHING, type Output, send } from '../machine.ts';
 
@@ -18,7 +19,7 @@ export interface ChangState {
   takesPart: boolean;
 }
 
-/** `order` is the ring: the members in the order in which messages travel. */
+/** `order` lists the members in the order that messages travel around the ring. */
 export function changRoberts(order: readonly number[]): Algorithm<ChangState, ChangMessage, never> {
   return {
     start: ({ id }) => ({

@@ -1,9 +1,16 @@
 /**
- * A coordinator, and a second one that takes over when it fails. Members 0 and 1 compete for the office; member 2 has the
- * third vote. The office is a majority lease, and its token is the epoch of all grants.
+ * A central coordinator with a backup that takes over if the primary fails.
  *
- * The order of a failover is binding: wait until the office of the old coordinator has ended, begin a higher epoch, wait until
- * the grants of the old coordinator have ended, then grant.
+ * Members 0 and 1 compete for the primary role, which the code calls the "office", and member 2
+ * breaks ties. The office is a lease granted by a majority. Its fencing token becomes the epoch of
+ * every lock that the primary grants.
+ *
+ * A failover is only safe in this order:
+ *
+ * 1. Wait for the old primary's lease to expire.
+ * 2. Start a higher epoch.
+ * 3. Wait for the old primary's grants to expire.
+ * 4. Start granting the lock.
  */
 import { type Algorithm, NOTHING, type Output } from '../machine.ts';
 import {
@@ -24,7 +31,7 @@ export interface BackupOptions extends CoordinatorOptions {
   readonly office: LeaseOptions;
 }
 
-/** A message about the office, as opposed to one about the lock. */
+/** A message about who the primary is, as opposed to who holds the lock. */
 interface OfficeMessage {
   readonly type: 'OFFICE';
   readonly message: LeaseMessage;
@@ -38,7 +45,7 @@ export interface BackupState {
 }
 
 const VOTERS = 3;
-/** Timers of the office have this prefix. */
+/** Keeps the lease's timer names from colliding with the lock's. */
 const PREFIX = 'office: ';
 
 type Outputs = readonly Output<BackupMessage, LeaseRecord>[];
@@ -49,7 +56,7 @@ export function coordinatorWithBackup(
   const lock = coordinator(options);
   const office = paxosLease(options.office);
 
-  /** Translates the outputs of the lease, and takes or leaves the office as it says. */
+  /** Forwards the lease's outputs, and takes or leaves office when the lease is won or lost. */
   function follow(
     state: BackupState,
     outputs: readonly Output<LeaseMessage, LeaseRecord>[],
@@ -72,7 +79,10 @@ export function coordinatorWithBackup(
     });
   }
 
-  /** The lease may have ended while the process was paused, before its timer could say so. */
+  /**
+   * Checks the lease before every step of the lock, because it may have expired during a pause
+   * without its timer having fired yet.
+   */
   function stepLock(
     state: BackupState,
     input: Parameters<typeof lock.step>[1],

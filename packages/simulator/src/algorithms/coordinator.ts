@@ -1,9 +1,12 @@
 /**
- * One member grants the lock to all others, for a limited time. It is the cheapest algorithm, and stops with its coordinator.
- * `coordinator-with-backup.ts` adds a second one.
+ * A central coordinator: one member leases the lock to all the others. This is the cheapest
+ * algorithm, but nobody can get the lock while the coordinator is down.
+ * `coordinator-with-backup.ts` adds failover.
  *
- * A holder counts its time from the moment it asked, the coordinator from the moment it granted. So the holder stops first,
- * however long the messages took. Tolerates lost messages, pauses, and crashes of all members if they start again.
+ * The holder measures its lease from when it sent the request, and the coordinator measures it from
+ * when it granted the lock. That way, the lease expires at the holder first, no matter how long the
+ * messages took. Tolerates lost messages, pauses, and crashes of any member, as long as crashed
+ * members restart.
  */
 import {
   type Algorithm,
@@ -18,13 +21,13 @@ import {
 } from '../machine.ts';
 
 export interface CoordinatorOptions {
-  /** For how long the lock is granted, unless the holder asks again. */
+  /** How long a grant lasts unless the holder renews it. */
   readonly ttlMs: number;
-  /** By how much the rates of two clocks may differ. The default is 0.001. */
+  /** The maximum difference between two clocks' rates. Defaults to 0.001. */
   readonly drift?: number;
 }
 
-/** `request` numbers the requests of a client, so that a repeated one is recognized. */
+/** `request` is a per-client sequence number that lets the coordinator recognize retries. */
 export type CoordinatorMessage =
   | { readonly type: 'ASK'; readonly request: number; readonly sentMs: number }
   | {
@@ -49,9 +52,12 @@ interface Grant {
   readonly untilMs: number;
 }
 
-/** What a coordinator knows. It is not durable: a new coordinator waits until all earlier grants have ended. */
+/**
+ * The coordinator's state. It isn't durable, so a new coordinator has to wait until all earlier
+ * grants have expired.
+ */
 interface Office {
-  /** The upper part of all tokens of this coordinator. Higher than that of every earlier one. */
+  /** The high bits of this coordinator's tokens. Each new coordinator has a higher epoch. */
   readonly epoch: number;
   grants: number;
   holder: Grant | undefined;
@@ -60,12 +66,12 @@ interface Office {
 
 export interface CoordinatorState {
   readonly self: Member;
-  /** The members that may be coordinator. */
+  /** The members that can act as the coordinator. */
   readonly coordinators: readonly number[];
   office: Office | undefined;
   // The client
   requests: number;
-  /** The number of the request, while the member wants or holds the lock. */
+  /** The current request's number. Only set while the member wants or holds the lock. */
   request: number | undefined;
   token: number | undefined;
   grantor: number;
@@ -84,7 +90,10 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
 
   // Coordinator
 
-  /** Unless it is the first one, an earlier coordinator may have granted the lock just before. */
+  /**
+   * Makes this member the coordinator. After epoch 0, it waits one TTL before granting anything,
+   * because its predecessor may have just granted the lock.
+   */
   function takeOffice(state: CoordinatorState, epoch: number, now: number): CoordinatorOutputs {
     state.office = { epoch, grants: 0, holder: undefined, queue: [] };
     if (epoch === 0) return NOTHING;
@@ -116,7 +125,7 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
     if (holder?.client === client) {
       if (request === holder.request) return grant(office, asked, holder.token, now);
       if (request < holder.request) return NOTHING;
-      // The client has finished, and its RELEASE was lost.
+      // A newer request means that the client is done, even though its RELEASE hasn't arrived.
       office.holder = undefined;
     }
     const place = queue.findIndex((waiting) => waiting.client === client);
@@ -149,7 +158,7 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
     const { token, request, sentMs } = message;
     if (request !== state.request) return [send(from, { type: 'RELEASE', token })];
     const untilMs = sentMs + ttlMs * (1 - drift);
-    // A coordinator that has slept may not know yet that another one has replaced it.
+    // A coordinator that was paused may not know yet that it's been replaced.
     const isStale = state.token !== undefined && token < state.token;
     if (now >= untilMs || isStale) return NOTHING;
     const expiry = setTimer('expire', untilMs);

@@ -1,8 +1,10 @@
 /**
- * L. Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System", CACM 21(7), 1978.
+ * Lamport's mutual exclusion. L. Lamport, "Time, Clocks, and the Ordering of Events in a
+ * Distributed System", CACM 21(7), 1978.
  *
- * Every member keeps the queue of all requests, in the order of their timestamps. The first one may enter as soon as all
- * others have sent something later. Needs links that deliver in order, and members that never fail.
+ * Every member keeps a queue of all requests, ordered by logical timestamp. A member enters the
+ * critical section once its own request is first and every other member has sent it a message with
+ * a later timestamp. Assumes FIFO channels and members that never fail.
  */
 import { type Algorithm, enter, NOTHING, type Output, otherMembers, send } from '../machine.ts';
 
@@ -16,9 +18,9 @@ export interface LamportState {
   readonly others: readonly number[];
   /** The logical clock. */
   time: number;
-  /** The time of each member's request, if it has one. */
+  /** The timestamp of each member's outstanding request, if any. */
   readonly requests: (number | undefined)[];
-  /** The latest time received from each member. */
+  /** The latest timestamp received from each member. */
   readonly latest: number[];
   hasEntered: boolean;
 }

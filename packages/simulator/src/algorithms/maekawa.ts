@@ -1,15 +1,17 @@
 /**
- * M. Maekawa, "A √N Algorithm for Mutual Exclusion in Decentralized Systems", TOCS 3(2), 1985, with the correction of
- * B. A. Sanders, "The Information Structure of Distributed Mutual Exclusion Algorithms", TOCS 5(3), 1987.
+ * Maekawa's algorithm. M. Maekawa, "A √N Algorithm for Mutual Exclusion in Decentralized Systems",
+ * TOCS 3(2), 1985, with the deadlock fix from B. A. Sanders, "The Information Structure of
+ * Distributed Mutual Exclusion Algorithms", TOCS 5(3), 1987.
  *
- * Every member asks a small quorum of arbiters, and any two quorums have a common arbiter, which grants one request at a
- * time. An arbiter asks for its grant back when an earlier request arrives, so that no circle of members waits for ever.
- * Needs links that deliver in order. No member may fail.
+ * Each member asks a small quorum of arbiters for permission. Any two quorums share an arbiter, and
+ * an arbiter only grants one request at a time, so two members can't both succeed. To avoid
+ * deadlock, an arbiter asks for its grant back when a request with an earlier timestamp arrives.
+ * Assumes FIFO channels and members that never fail.
  */
 import { type Algorithm, enter, NOTHING, type Output, send } from '../machine.ts';
 import type { Quorums } from './quorums.ts';
 
-/** `time` is that of the request that the message is about. */
+/** `time` is the timestamp of the request that the message refers to. */
 export interface MaekawaMessage {
   readonly type: 'REQUEST' | 'LOCKED' | 'FAILED' | 'INQUIRE' | 'YIELD' | 'RELEASE';
   readonly time: number;
@@ -18,7 +20,7 @@ export interface MaekawaMessage {
 interface Request {
   readonly from: number;
   readonly time: number;
-  /** Whether it was told that another request goes first. */
+  /** Whether the requester was sent FAILED, which means that another request goes first. */
   hasFailed: boolean;
 }
 
@@ -30,7 +32,7 @@ export interface MaekawaState {
   granted: Request | undefined;
   hasInquired: boolean;
   readonly waiting: Request[];
-  // As a member with a request
+  // As a requester
   own: number | undefined;
   isInside: boolean;
   hasFailed: boolean;
@@ -41,7 +43,7 @@ export interface MaekawaState {
 
 export interface MaekawaOptions {
   readonly quorums: Quorums;
-  /** Without Sanders' correction, some circles of waiting members never end. */
+  /** Whether to apply Sanders's fix, without which members can deadlock. Defaults to true. */
   readonly isCorrected?: boolean;
 }
 
@@ -60,7 +62,7 @@ export function maekawa({
     waiting.push(request);
     if (earlier(best, request) === best) return [fail(request)];
     const outputs: Output<MaekawaMessage, never>[] = [];
-    // The correction: the best one so far did not know that it may have to wait for another.
+    // Sanders's fix: tell the request that was first in the queue that it's been displaced.
     if (isCorrected && best !== granted && !best.hasFailed) outputs.push(fail(best));
     if (!state.hasInquired) {
       state.hasInquired = true;
@@ -148,7 +150,7 @@ function lock(state: MaekawaState, from: number): Outputs {
   return [enter()];
 }
 
-/** Gives back the grants that arbiters asked for. They grant again when it is this member's turn. */
+/** Gives grants back to the arbiters that asked for them. Those arbiters requeue the request. */
 function yieldGrants(state: MaekawaState): Outputs {
   const arbiters = [...state.inquiries].filter((arbiter) => state.locked.delete(arbiter));
   state.inquiries.clear();

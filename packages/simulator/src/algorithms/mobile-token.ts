@@ -1,9 +1,12 @@
 /**
- * A token that circulates among members that move, join and leave. It goes to the neighbor that has not had it for the longest
- * time: N. Malpani, Y. Chen, N. Vaidya and J. Welch, "Distributed Token Circulation in Mobile Ad Hoc Networks", TMC 4(2), 2005.
+ * Token circulation among members that move, join, and leave. N. Malpani, Y. Chen, N. Vaidya, and
+ * J. Welch, "Distributed Token Circulation in Mobile Ad Hoc Networks", TMC 4(2), 2005.
  *
- * The token carries the links of a ring or a tree, and only its holder repairs them. A new link costs a handshake. A member
- * that misses the token for too long makes one of a higher generation. So a split network may have two, and needs a guard.
+ * The token goes to the least recently visited neighbor. It carries the links that make up a ring
+ * or a tree, and only its holder repairs them. Each new link costs a handshake.
+ *
+ * A member that hasn't seen the token for too long creates a new one with a higher generation. A
+ * partitioned network can therefore have two tokens, so the resource needs a guard.
  */
 import {
   type Algorithm,
@@ -24,13 +27,19 @@ export interface Topology {
   add(links: readonly Link[], link: Link): Link[];
 }
 
-/** Each member has one successor. A member out of range is skipped, and is next as soon as the token comes near it. */
+/**
+ * Each member has one successor. A member that's out of range is skipped, and gets its turn as soon
+ * as the token comes back within range.
+ */
 export const RING: Topology = {
   canLink: () => true,
   add: (links, link) => [...links.filter(([from]) => from !== link[0]), link],
 };
 
-/** A new link only joins two separate parts. So no cycle arises, and a branch that broke off keeps its links. */
+/**
+ * A new link can only join two disconnected parts of the tree. That prevents cycles, and lets a
+ * branch that broke off keep its links.
+ */
 export const TREE: Topology = {
   canLink(links, [from, to]) {
     const part = new Set([from]);
@@ -46,7 +55,7 @@ interface Token {
   readonly type: 'TOKEN';
   readonly generation: number;
   readonly entries: number;
-  /** All members, beginning with the one that has not had the token for the longest time. */
+  /** All members, least recently visited first. */
   readonly order: readonly number[];
   readonly links: readonly Link[];
 }
@@ -55,17 +64,17 @@ type MobileMessage = Token | { readonly type: 'CONNECT' } | { readonly type: 'AC
 
 interface MobileState {
   readonly self: Member;
-  /** The highest one seen. It is durable, so that no generation is made twice. */
+  /** The highest generation seen. It's durable, so no generation is ever created twice. */
   generation: number;
   wants: boolean;
   token: Token | undefined;
-  /** The neighbor whose ACCEPT the holder waits for. */
+  /** The neighbor that was sent CONNECT and hasn't accepted yet. */
   invited: number | undefined;
 }
 
 interface MobileOptions {
   readonly answerWithinMs: number;
-  /** The usual time in which the token reaches all members. */
+  /** How long the token usually takes to visit every member. */
   readonly roundMs: number;
 }
 
@@ -77,7 +86,10 @@ export function mobileToken(
   topology: Topology,
   { answerWithinMs, roundMs }: MobileOptions,
 ): Algorithm<MobileState, MobileMessage, number> {
-  /** Each member waits a round longer than the one before it, so that usually only one makes a new token. */
+  /**
+   * Starts the lost-token timeout. Timeouts are staggered by one round per member, so that usually
+   * only one member creates a new token.
+   */
   function watch({ self }: MobileState, now: number): Outputs {
     return [setTimer('lost', now + (2 + self.id) * roundMs)];
   }
@@ -93,7 +105,7 @@ export function mobileToken(
     state.generation = generation;
     state.token = token;
     state.invited = undefined;
-    // It replaces an older token, and travels on at the release or the next retry.
+    // This token replaces the one we already had, and moves on at the next release or retry.
     if (isBusy) return outputs;
     if (!state.wants) return [...outputs, ...chooseNext(state, now)];
     state.wants = false;
@@ -164,7 +176,7 @@ function pass(state: MobileState, to: number, links: readonly Link[]): Outputs {
   return [clearTimer('retry'), send(to, token)];
 }
 
-/** The generation contains the member's number, so no two members make the same one. */
+/** Creates a token. Its generation encodes the member's ID, so no other member can use it. */
 function makeToken({ self, generation }: MobileState): Token {
   const next = (Math.floor(generation / self.members) + 1) * self.members + self.id;
   return {

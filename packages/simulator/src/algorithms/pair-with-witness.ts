@@ -1,7 +1,7 @@
 /**
- * Two servers, of which one is active, and a witness that only votes. It is `paxosLease` with three members: a server is
- * active while it has the votes of two, and its own vote counts. Without the witness, two servers that lose their connection
- * cannot know which of them should go on.
+ * An active server, a standby, and a witness that only votes. This is `paxosLease` with three
+ * members: a server is active while it has two votes, and its own vote counts. Without the witness,
+ * two servers that lose contact can't tell which of them should be active.
  */
 import { constant } from '../world/laws.ts';
 import type { Workload } from '../world/setup.ts';

@@ -1,10 +1,14 @@
 /**
- * PaxosLease, after M. Trencseni, "PaxosLease Revisited". The paper's acceptors are diskless. Ours are durable, so every
- * lease has a higher ballot than the one before it, and the ballot can serve as a fencing token.
+ * PaxosLease, based on M. Trencseni, "PaxosLease Revisited". The paper's acceptors are diskless.
+ * Ours are durable, so every lease has a higher ballot than the one before it, and the ballot can
+ * serve as a fencing token.
  *
- * Every member is an acceptor, which votes, and a proposer, which wants the lease. While an acceptor respects the lease of one
- * owner it refuses all others in both phases, so that their attempts do not disturb a renewal. Tolerates crashes of a minority,
- * restarts, pauses, lost and repeated messages, partitions, and clocks that drift less than `drift`.
+ * Every member is both an acceptor, which votes, and a proposer, which requests the lease. While an
+ * acceptor is honoring one owner's lease, it rejects other proposers in both phases, so that they
+ * can't disrupt a renewal.
+ *
+ * Tolerates a minority of members crashing, restarts, pauses, lost and duplicated messages,
+ * partitions, and clock drift below `drift`.
  */
 import {
   type Algorithm,
@@ -22,20 +26,23 @@ import {
 
 export interface LeaseOptions {
   readonly ttlMs: number;
-  /** A holder renews so often. The default is a third of the TTL. */
+  /** How often the holder renews its lease. Defaults to a third of the TTL. */
   readonly renewEveryMs?: number;
   /**
-   * A proposer without success tries again after this time to twice this time. It must exceed the time of a whole
-   * attempt: four message delays and two durable writes.
+   * An unsuccessful proposer retries after a random delay of one to two times this value. Must be
+   * longer than a full attempt, which takes four message delays and two durable writes.
    */
   readonly retryAfterMs: number;
-  /** By how much the rates of two clocks may differ. The default is 0.001. */
+  /** The maximum difference between two clocks' rates. Defaults to 0.001. */
   readonly drift?: number;
-  /** The number of votes that are needed. Anything below a majority is wrong. */
+  /** How many votes a lease needs. Defaults to a majority, and anything less is unsafe. */
   readonly quorum?: number;
 }
 
-/** A member's start. A restarted member is another owner, because it does not know what it held. */
+/**
+ * One incarnation of a member. A restarted member counts as a different owner, because it doesn't
+ * remember what it held.
+ */
 interface Owner {
   readonly id: number;
   readonly incarnation: number;
@@ -46,7 +53,7 @@ interface Lease {
   readonly ballot: number;
 }
 
-/** Answers repeat the lease that they are about, so that a late one is not counted for another attempt. */
+/** Responses echo the ballot and owner, so a delayed response can't count toward a new attempt. */
 export type LeaseMessage = Lease &
   (
     | { readonly type: 'PREPARE' | 'PROMISE' | 'ACCEPT' | 'ACCEPTED' | 'RELEASE' }
@@ -60,9 +67,9 @@ export interface LeaseRecord {
 
 interface Attempt {
   readonly ballot: number;
-  /** The lease counts from here, before any acceptor starts to count. */
+  /** When the attempt started. The proposer times its lease from here, before any acceptor does. */
   readonly sinceMs: number;
-  /** The members that promised, then those that accepted. A set, because messages may arrive twice. */
+  /** Who has voted in the current phase. This is a set because messages can arrive twice. */
   votes: Set<number>;
   isPromised: boolean;
 }
@@ -111,7 +118,10 @@ export function paxosLease(
     return [persist(state), answer(from, 'ACCEPTED', lease)];
   }
 
-  /** Not made durable: after a restart the acceptor respects the lease once more, which does no harm. */
+  /**
+   * Handles a release. This doesn't need a durable write: at worst, a restarted acceptor honors the
+   * released lease for one more TTL, which is safe.
+   */
   function free(state: LeaseState, lease: Lease, now: number): Outputs {
     const { accepted } = state;
     if (accepted?.ballot !== lease.ballot || !isSame(accepted.owner, lease.owner)) return NOTHING;
@@ -124,7 +134,7 @@ export function paxosLease(
   function propose(state: LeaseState, now: number): Outputs {
     const { id, members, random } = state.self;
     const round = Math.floor(Math.max(state.highestBallot, state.promised) / members) + 1;
-    // The highest ballot of a round wins. So each round prefers another member.
+    // The highest ballot in a round wins, so rotate which member gets it.
     const ballot = round * members + ((id + round) % members);
     state.highestBallot = ballot;
     state.attempt = { ballot, sinceMs: now, votes: new Set(), isPromised: false };
@@ -158,7 +168,7 @@ export function paxosLease(
     return isRenewal ? timers : [enter(ballot), ...timers];
   }
 
-  /** Ends the lease, and an attempt to renew it. */
+  /** Releases the lease, and cancels any renewal that's in progress. */
   function release(state: LeaseState): Outputs {
     const ballots = [state.held, state.attempt?.ballot].filter((ballot) => ballot !== undefined);
     const { owner } = state;
@@ -210,7 +220,7 @@ export function paxosLease(
     step(state, input, now) {
       switch (input.type) {
         case 'start':
-          // It does not know how old the lease in its record is.
+          // We can't tell how old the stored lease is, so honor it for a full TTL.
           state.acceptedUntilMs = now + ttlMs;
           return NOTHING;
         case 'request':
@@ -249,7 +259,7 @@ function refuse({ promised }: LeaseState, to: number, { ballot, owner }: Lease):
   return [send(to, { type: 'REFUSED', ballot, owner, promised })];
 }
 
-/** Whether the acceptor has to respect the lease of another owner. */
+/** Whether the acceptor is still honoring a different owner's lease. */
 function isTaken(
   { accepted, acceptedUntilMs }: LeaseState,
   { owner }: Lease,

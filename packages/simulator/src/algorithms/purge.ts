@@ -1,13 +1,13 @@
 /**
- * Removes old content from many caches. A sequencer numbers all purges, the leader of each region passes them on to its caches,
- * and a cache ignores a purge that is older than the last one that it has carried out.
+ * Purges old content from many caches. A sequencer numbers the purges, and each region's leader
+ * forwards them to its caches. A cache ignores any purge that's older than the last one it applied.
  */
 import { type Algorithm, enter, NOTHING, type Output, send, write } from '../machine.ts';
 
 export interface Regions {
   readonly regions: number;
   readonly cachesEach: number;
-  /** Whether caches compare the numbers of purges. Otherwise they carry out each one that arrives. */
+  /** Whether caches check sequence numbers. If not, they apply every purge that arrives. */
   readonly comparesTokens: boolean;
 }
 
@@ -18,13 +18,13 @@ export interface PurgeMessage {
 
 export interface PurgeState {
   readonly id: number;
-  /** Of the sequencer: the last number that it gave. Of a cache: the last purge that it carried out. */
+  /** The last number that the sequencer issued or, in a cache, the last purge that it applied. */
   token: number;
 }
 
 type Outputs = readonly Output<PurgeMessage, number>[];
 
-/** Member 0 is the sequencer. Then come the leaders of the regions, and then the caches of one region after the other. */
+/** Member 0 is the sequencer, followed by the regional leaders and then each region's caches. */
 export function purge(options: Regions): Algorithm<PurgeState, PurgeMessage, number> {
   const { regions, cachesEach, comparesTokens } = options;
   const leaders = Array.from({ length: regions }, (_, region) => 1 + region);

@@ -1,12 +1,15 @@
-/** Sets of members of which any two have a common member. */
+/** Quorum systems for Maekawa's algorithm. Any two quorums share at least one member. */
 
-/** For a number of members: the quorum of each one, which contains the member itself. */
+/** Returns each member's quorum for a group of this size. A member is always in its own quorum. */
 export type Quorums = (members: number) => readonly (readonly number[])[];
 
-/** The row and the column of each member in a square. Needs a square number of members. */
+/** A member's quorum is its row and column in a grid. The group size must be a perfect square. */
 export const grid: Quorums = (members) => {
   const side = Math.sqrt(members);
-  if (!Number.isInteger(side)) throw new RangeError(`${members} members do not form a square`);
+  if (!Number.isInteger(side))
+    throw new RangeError(
+      `Can't arrange ${members} members in a square grid. Use 4, 9, 16, and so on.`,
+    );
   const all = Array.from({ length: members }, (_, id) => id);
   const isInLine = (a: number, b: number): boolean =>
     Math.floor(a / side) === Math.floor(b / side) || a % side === b % side;
@@ -22,11 +25,13 @@ const DIFFERENCES: Readonly<Record<number, readonly number[]>> = {
   57: [0, 1, 3, 13, 32, 36, 43, 52],
 };
 
-/** The lines of a projective plane, the smallest quorums that are possible. */
+/** Uses the lines of a finite projective plane, which are the smallest possible quorums. */
 export const projectivePlane: Quorums = (members) => {
   const differences = DIFFERENCES[members];
   if (!differences) {
-    throw new RangeError(`no plane of ${members} members; use ${Object.keys(DIFFERENCES)}`);
+    throw new RangeError(
+      `No projective plane is defined for ${members} members. Use one of these sizes: ${Object.keys(DIFFERENCES).join(', ')}.`,
+    );
   }
   return Array.from({ length: members }, (_, id) =>
     differences.map((difference) => (id + difference) % members),

@@ -1,9 +1,10 @@
 /**
- * The election of D. Ongaro and J. Ousterhout, "In Search of an Understandable Consensus Algorithm" (Raft), USENIX ATC 2014,
- * without the log.
+ * Raft's leader election, without the replicated log. D. Ongaro and J. Ousterhout, "In Search of an
+ * Understandable Consensus Algorithm", USENIX ATC 2014.
  *
- * Time is divided into terms. Each member has one vote in a term and stores it before it answers, so no term has two
- * leaders. The term is the fencing token. Tolerates crashes of a minority, restarts, pauses, lost messages and partitions.
+ * Time is divided into terms. Each member gets one vote per term and stores it durably before
+ * responding, so a term can't have two leaders. The term serves as the fencing token. Tolerates a
+ * minority of members crashing, restarts, pauses, lost messages, and partitions.
  */
 import {
   type Algorithm,
@@ -30,7 +31,7 @@ export interface VoteRecord {
 }
 
 export interface VoteOptions {
-  /** A member starts an election when it has heard no leader for this time to twice this time. */
+  /** The minimum election timeout. Each timeout is random, between one and two times this value. */
   readonly timeoutMs: number;
   readonly heartbeatEveryMs: number;
 }
@@ -40,7 +41,7 @@ export interface VoteState {
   term: number;
   votedFor: number | undefined;
   isLeading: boolean;
-  /** Whether it has asked for votes in this term, and has heard of no leader since. */
+  /** Whether the member requested votes in this term and hasn't heard from a leader since. */
   isCandidate: boolean;
   readonly votes: Set<number>;
 }

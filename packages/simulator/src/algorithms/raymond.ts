@@ -1,12 +1,14 @@
 /**
- * K. Raymond, "A Tree-Based Algorithm for Distributed Mutual Exclusion", TOCS 7(1), 1989.
+ * Raymond's algorithm. K. Raymond, "A Tree-Based Algorithm for Distributed Mutual Exclusion", TOCS
+ * 7(1), 1989.
  *
- * Members form a tree. Each one knows in which direction the token is, and speaks only to its neighbors. The count of
- * entries, which travels with the token, serves as the fencing token. No member may fail.
+ * Members form a tree. Each member only talks to its neighbors, and knows which neighbor leads
+ * toward the token. The token counts how often the lock has been acquired, and that count serves as
+ * the fencing token. Assumes that no member fails.
  */
 import { type Algorithm, enter, NOTHING, type Output, send } from '../machine.ts';
 
-/** The parent of each member but member 0, which is the root and has the token at first. */
+/** Returns a member's parent. Member 0 is the root, and starts out with the token. */
 export type Tree = (id: number) => number;
 
 export const STAR: Tree = () => 0;
@@ -19,11 +21,11 @@ export type RaymondMessage =
 
 export interface RaymondState {
   readonly id: number;
-  /** The neighbor in the direction of the token, or the member itself. */
+  /** The neighbor that leads toward the token, or this member's own ID if it has the token. */
   holder: number;
   isInside: boolean;
   hasAsked: boolean;
-  /** Neighbors, and the member itself, in the order in which they asked. */
+  /** Pending requests from neighbors and from this member, in FIFO order. */
   readonly queue: number[];
   entries: number;
 }

@@ -1,21 +1,23 @@
 /**
- * G. Ricart and A. K. Agrawala, "An Optimal Algorithm for Mutual Exclusion in Computer Networks", CACM 24(1), 1981.
+ * The Ricart–Agrawala algorithm. G. Ricart and A. K. Agrawala, "An Optimal Algorithm for Mutual
+ * Exclusion in Computer Networks", CACM 24(1), 1981.
  *
- * A member enters when all others have replied to its request. A member with an earlier request replies only after its own
- * release, so the release needs no message of its own. No member may fail.
+ * A member enters the critical section once everyone else has replied to its request. A member with
+ * an earlier request defers its reply until it releases the lock, so there's no need for a separate
+ * release message. Assumes that no member fails.
  */
 import { type Algorithm, enter, NOTHING, type Output, otherMembers, send } from '../machine.ts';
 
-/** A REPLY repeats the time of the request, because a reply to an earlier request may arrive twice. */
+/** A REPLY echoes the request's timestamp, so a duplicate of an old reply can be ignored. */
 export type RicartMessage = { readonly type: 'REQUEST' | 'REPLY'; readonly time: number };
 
 export interface RicartState {
   readonly id: number;
   readonly others: readonly number[];
   highestTime: number;
-  /** The time of the member's own request, until it releases. */
+  /** The timestamp of this member's request. Cleared when it releases the lock. */
   own: number | undefined;
-  /** The members that have not replied yet. */
+  /** The members that haven't replied yet. */
   readonly missing: Set<number>;
   readonly deferred: Map<number, number>;
 }

@@ -1,13 +1,16 @@
 /**
- * I. Suzuki and T. Kasami, "A Distributed Mutual Exclusion Algorithm", TOCS 3(4), 1985.
+ * The Suzuki–Kasami algorithm. I. Suzuki and T. Kasami, "A Distributed Mutual Exclusion Algorithm",
+ * TOCS 3(4), 1985.
  *
- * One token exists, and its holder may enter. A request is broadcast; the token carries the queue of those that wait. Its
- * count of entries serves as the fencing token. The member that has the token may not fail.
+ * There's a single token, and only its holder can enter the critical section. Members broadcast
+ * their requests, and the token carries the queue of waiting members. It also counts how often the
+ * lock has been acquired, and that count serves as the fencing token. Assumes that the token's
+ * holder doesn't fail.
  */
 import { type Algorithm, enter, NOTHING, type Output, otherMembers, send } from '../machine.ts';
 
 interface Token {
-  /** For each member, the number of its last request that was served. */
+  /** The sequence number of each member's most recently served request. */
   readonly served: readonly number[];
   readonly queue: readonly number[];
   readonly entries: number;
@@ -20,7 +23,7 @@ export type SuzukiMessage =
 export interface SuzukiState {
   readonly id: number;
   readonly others: readonly number[];
-  /** For each member, the highest number of its requests. */
+  /** The highest request number seen from each member. */
   readonly requested: number[];
   token: Token | undefined;
   isInside: boolean;
@@ -58,7 +61,7 @@ export const suzukiKasami: Algorithm<SuzukiState, SuzukiMessage, never> = {
     }
   },
 
-  /** Eight bytes for each member, and four for each one in the queue. */
+  /** The token takes eight bytes per member, plus four per queued member. */
   sizeBytes: (message) =>
     message.type === 'TOKEN' ? 8 * message.token.served.length + 4 * message.token.queue.length : 8,
 };
@@ -74,12 +77,15 @@ function noteRequest(state: SuzukiState, from: number, number: number): Outputs 
   return state.token && !state.isInside ? passOn(state) : NOTHING;
 }
 
-/** Marks the own request as served, adds those that wait to the queue, and sends the token to the first one. */
+/**
+ * Marks this member's request as served, queues any new requests, and sends the token to the first
+ * member in the queue.
+ */
 function passOn(state: SuzukiState): Outputs {
   const { id, others, requested } = state;
   const { served, queue, entries } = state.token!;
   const nowServed = served.with(id, requested[id]!);
-  // Beginning after the own number, so that every member is served in turn.
+  // Start just after our own ID, so that members are served round-robin.
   const inTurn = [...others.filter((other) => other > id), ...others.filter((other) => other < id)];
   const isNew = (other: number): boolean =>
     requested[other] === nowServed[other]! + 1 && !queue.includes(other);

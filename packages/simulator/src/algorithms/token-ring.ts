@@ -1,10 +1,10 @@
 /**
- * A token that circulates in a ring; the member that has it may enter. G. Le Lann, "Distributed Systems: Towards a Formal
- * Approach", IFIP Congress 1977.
+ * A token ring. G. Le Lann, "Distributed Systems: Towards a Formal Approach", IFIP Congress 1977.
  *
- * Member 0 watches the token and makes another one if it does not return. The generation of the token is the upper part of
- * the fencing token, so resources refuse the holder of a token that was only late. Tolerates lost messages, if `lostAfterMs`
- * is longer than the longest round.
+ * A token circulates around a ring, and only its holder can enter the critical section. If the
+ * token doesn't come back, member 0 creates a new one with a higher generation. The generation
+ * forms the high bits of the fencing token, so if the old token was only delayed, a resource can
+ * reject its holder. Tolerates lost messages if `lostAfterMs` is longer than the slowest round.
  */
 import { type Algorithm, enter, NOTHING, type Output, send, setTimer } from '../machine.ts';
 
@@ -15,7 +15,7 @@ export interface TokenMessage {
 }
 
 export interface RingOptions {
-  /** When member 0 takes a token for lost that has not returned. By default never. */
+  /** How long member 0 waits before it declares the token lost. By default, it waits forever. */
   readonly lostAfterMs?: number;
 }
 
@@ -78,7 +78,7 @@ export function tokenRing({
   };
 }
 
-/** A token of the next generation. */
+/** Creates the next generation's token. */
 function firstToken({ generation, entries }: RingState): TokenMessage {
   return { type: 'TOKEN', generation: generation + 1, entries };
 }

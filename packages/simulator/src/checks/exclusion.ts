@@ -1,6 +1,7 @@
 /**
- * Two separate truths about a run: which members believed at the same time that they hold the lock, and which effects the
- * resource accepted. A paused holder makes beliefs overlap in every algorithm. Only the resource can refuse its effects.
+ * Checks two separate things: whether several members thought they held the lock at once, and
+ * whether the resource accepted a stale write. Once a paused holder can be replaced, no algorithm
+ * can prevent the overlap. Only the resource can reject that holder's writes.
  */
 import type { GroupEvent } from '../world/events.ts';
 

@@ -1,4 +1,4 @@
-/** What must not happen in a run, gathered from all checks. */
+/** Collects a run's safety and liveness violations from all the checks. */
 import type { ExclusionCheck } from './exclusion.ts';
 import type { ProgressCheck } from './progress.ts';
 

@@ -1,4 +1,4 @@
-/** Measures how long members wait, and finds those that never enter. */
+/** Measures how long members wait, and finds the ones that never get the lock. */
 import type { GroupEvent } from '../world/events.ts';
 
 /** The number, sum and greatest of a series of durations. */

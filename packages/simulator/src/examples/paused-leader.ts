@@ -1,6 +1,7 @@
 /**
- * A stale write in an election: the leader writes to the resource with its term as the token. It is paused, the others elect a
- * new one, and it writes once more when it wakes up.
+ * A stale write after an election. The leader writes to the resource, using its term as the fencing
+ * token. While it's paused, the others elect a new leader, and then the old leader wakes up and
+ * writes again.
  */
 import { raftElection } from '../algorithms/raft-election.ts';
 import { simulate } from '../simulate.ts';

@@ -1,4 +1,7 @@
-/** Streetlights that share one radio channel, and power for one bright lamp: every transmission reaches all lights. */
+/**
+ * Streetlights with only enough power for one bright lamp at a time. They share a radio channel, so
+ * every light hears every transmission.
+ */
 import { coordinator } from '../algorithms/coordinator.ts';
 import { lamport } from '../algorithms/lamport.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';

@@ -1,4 +1,4 @@
-/** Two tenants elect their leaders among the same servers, and one of them does so all the time. */
+/** Two tenants elect leaders on the same servers, and one tenant holds elections nonstop. */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { raftElection, type VoteMessage } from '../algorithms/raft-election.ts';
 import type { Algorithm, Output } from '../machine.ts';
@@ -14,7 +14,7 @@ interface TenantMessage extends VoteMessage {
 }
 
 const quiet = raftElection({ timeoutMs: 1_000, heartbeatEveryMs: 200 });
-/** Its timeout is below the interval of the signs of life. */
+/** The noisy tenant's election timeout is shorter than its heartbeat interval. */
 const restless = raftElection({ timeoutMs: 100, heartbeatEveryMs: 1_000 });
 
 type State = ReturnType<typeof quiet.start>;

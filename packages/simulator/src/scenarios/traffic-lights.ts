@@ -1,4 +1,4 @@
-/** Traffic lights of a green wave: they elect a coordinator, and a power cut restarts all of them but the coordinator. */
+/** Synchronized traffic lights elect a leader, and then a power outage restarts all the others. */
 import { raftElection } from '../algorithms/raft-election.ts';
 import { otherMembers } from '../machine.ts';
 import { simulate } from '../simulate.ts';

@@ -1,27 +1,32 @@
 /**
- * What an entry costs while nothing fails: the closed forms that the algorithms must reproduce.
+ * Closed-form predictions of what it costs to acquire a lock when nothing fails. The simulated
+ * algorithms must reproduce them. Costs depend on the load:
  *
- * *Light* load: one request at a time, by all members equally often. *Saturated*: every member asks again at once. *Two*: the
- * next of two members always waits already when the other one releases.
+ * - `light`: There's one request at a time, and all members request the lock equally often.
+ * - `saturated`: Every member requests the lock again as soon as it releases it.
+ * - `two`: Two members alternate, and one is always waiting when the other releases.
  */
 import { answersMs } from './forms.ts';
 
 export interface Cost {
-  /** Messages between two members, for each entry. */
+  /** Point-to-point messages per acquisition. */
   readonly messages: number;
-  /** Transmissions for each entry, where one transmission reaches all members. */
+  /** Transmissions per acquisition, counting a broadcast as one transmission. */
   readonly transmissions: number;
-  /** Light load: from the request to the entry. Otherwise: from one holder's exit to the entry of the next. */
+  /**
+   * Under light load, the time from requesting the lock to acquiring it. Otherwise, the handoff
+   * time from one holder to the next.
+   */
   readonly delayMs: number;
 }
 
 export interface Group {
   readonly members: number;
-  /** The time that a message takes. */
+  /** The one-way message delay. */
   readonly delayMs: number;
   /** The duration of a durable write. */
   readonly writeMs: number;
-  /** Whether each message takes an exponential time with the mean `delayMs`. Only for light load. */
+  /** Whether delays are exponentially distributed with mean `delayMs`. Light load only. */
   readonly isRandom?: boolean;
 }
 
@@ -29,19 +34,19 @@ export type Load = 'light' | 'saturated' | 'two';
 
 export type Costs = { readonly [load in Load]?: (group: Group) => Cost };
 
-/** The mean time from a question to `asked` others until `needed` of them have answered. */
+/** The mean time from sending a request to `asked` members until `needed` of them respond. */
 function roundTripMs({ delayMs, isRandom }: Group, needed: number, asked: number): number {
   return isRandom ? delayMs * answersMs(needed, asked) : 2 * delayMs;
 }
 
-/** Every member is the coordinator's client, also the coordinator itself, which then needs no message. */
+/** Every member is a client, including the coordinator, whose own requests don't need messages. */
 function coordinatorCost({ members: n, delayMs }: Group): Cost {
   const messages = (3 * (n - 1)) / n;
   return { messages, transmissions: messages, delayMs: (2 * delayMs * (n - 1)) / n };
 }
 export const COORDINATOR: Costs = { light: coordinatorCost, saturated: coordinatorCost };
 
-/** Clients ask both coordinators. The renewals of the office are not counted. */
+/** Clients send each request to both coordinators. The primary's lease renewals aren't counted. */
 function coordinatorWithBackupCost({ members: n, delayMs }: Group): Cost {
   return {
     messages: (4 * (n - 1)) / n,
@@ -76,15 +81,16 @@ export const RICART_AGRAWALA: Costs = {
   saturated: ({ members: n, delayMs }) => ({ messages: 2 * (n - 1), transmissions: n, delayMs }),
 };
 
-/** With quorums of a row and a column: `2 √n - 1` members, of which one is the member itself. */
+/** Each quorum is a row plus a column, so it has `2 √n - 1` members, including the requester. */
 export const MAEKAWA_GRID: Costs = {
   light: (group) => {
     const others = 2 * Math.sqrt(group.members) - 2;
     const delayMs = roundTripMs(group, others, others);
     return { messages: 3 * others, transmissions: others + 2, delayMs };
   },
-  // Every arbiter first refuses each request. The lock passes through a third member, which both quorums contain; in the
-  // square of four, every second pair of holders has no such member.
+  // Every arbiter first responds to each request with FAILED. A handoff takes two message delays,
+  // because it goes through a third member that's in both quorums. In a 2 × 2 grid, half of the
+  // handoffs are direct.
   saturated: ({ members, delayMs }) => {
     const others = 2 * Math.sqrt(members) - 2;
     const delays = members === 4 ? 1.5 : 2;
@@ -101,7 +107,7 @@ export const SUZUKI_KASAMI: Costs = {
   saturated: ({ members: n, delayMs }) => ({ messages: n, transmissions: 2, delayMs }),
 };
 
-/** `distance` is the mean distance between two members of the tree, a member and itself included. */
+/** `distance` is the mean number of hops between two members, which may be the same member. */
 export function raymondCosts(distance: (members: number) => number): Costs {
   return {
     light: ({ members, delayMs }) => {
@@ -117,29 +123,32 @@ export function raymondCosts(distance: (members: number) => number): Costs {
 export const starDistance = (n: number): number => (2 * (n - 1) ** 2) / n ** 2;
 export const lineDistance = (n: number): number => (n ** 2 - 1) / (3 * n);
 
-/** Grows as log n. The link above a subtree of `s` members lies between `2 s (n - s)` ordered pairs. */
+/**
+ * The mean distance in a binary tree, which grows as log n. The link above a subtree of `s` members
+ * is on the path between `2 s (n - s)` ordered pairs.
+ */
 export function binaryDistance(n: number): number {
   const size = (id: number): number => (id < n ? 1 + size(2 * id + 1) + size(2 * id + 2) : 0);
   const sizes = Array.from({ length: n }, (_, id) => size(id));
   return sizes.reduce((sum, s) => sum + 2 * s * (n - s), 0) / n ** 2;
 }
 
-/** An idle token costs messages without end, so only the saturated ring has a cost for each entry. */
+/** An idle token circulates forever, so the cost per acquisition is only defined when saturated. */
 export const TOKEN_RING: Costs = {
   saturated: ({ delayMs }) => ({ messages: 1, transmissions: 1, delayMs }),
 };
 
-/** Two phases to all members, and the release. */
+/** Counts two Paxos phases and the release, each of which goes to all members. */
 function paxosLeaseCost(group: Group): Cost {
   const { members: n, writeMs } = group;
-  // The member has its own vote.
+  // The proposer votes for itself, so it needs one response fewer than a majority.
   const phaseMs = roundTripMs(group, Math.floor(n / 2), n - 1) + writeMs;
   return { messages: 5 * (n - 1), transmissions: 2 + 2 * (n - 1) + 1, delayMs: 2 * phaseMs };
 }
 
 export const PAXOS_LEASE: Costs = {
   light: paxosLeaseCost,
-  // The member that waits was refused once before.
+  // Includes the waiting member's first attempt, which was rejected.
   two: ({ members: n, delayMs, writeMs }) => ({
     messages: 7 * (n - 1),
     transmissions: 4 + 3 * (n - 1),

@@ -1,17 +1,17 @@
-/** What elections cost. Members that have crashed are counted in `members`. */
+/** Closed-form predictions of what an election costs. `members` includes crashed members. */
 import type { Cost, Group } from './costs.ts';
 import { choose, harmonic } from './forms.ts';
 
-/** All messages and transmissions of an election. `delayMs` is the time until the new leader knows that it leads. */
+/** An election's total cost. `delayMs` is the time until the new leader knows that it won. */
 export type ElectionCost = (group: Group) => Cost;
 
 /**
- * The bully algorithm after the highest of members 0 to n - 1 has crashed, and member 0 has noticed. The new leader waits
- * `answerWithinMs` for the one that has crashed.
+ * The cost of a Bully election when the highest member crashes and member 0 is the one to notice.
+ * The new leader has to wait `answerWithinMs` for the crashed member to time out.
  */
 export function bullyCost(answerWithinMs: number): ElectionCost {
   return ({ members: n, delayMs }) => {
-    // Every living member asks all higher ones, and gets an answer from those that live.
+    // Every live member contacts all higher members, and each live one responds.
     const questions = (n * (n - 1)) / 2;
     const answers = ((n - 1) * (n - 2)) / 2;
     return {
@@ -22,7 +22,7 @@ export function bullyCost(answerWithinMs: number): ElectionCost {
   };
 }
 
-/** Chang and Roberts, if all members start at once. `numbers` are the messages of numbers that have not lost yet. */
+/** Chang–Roberts when all members start at once. `numbers` counts the ELECTION messages. */
 const ringCost =
   (numbers: (n: number) => number): ElectionCost =>
   ({ members: n, delayMs }) => {
@@ -30,13 +30,16 @@ const ringCost =
     const messages = numbers(n) + n;
     return { messages, transmissions: messages, delayMs: n * delayMs };
   };
-/** Members in ascending order: every number but the highest loses at once. */
+/** The best case is an ascending ring, where every ID but the highest is dropped after one hop. */
 export const BEST_RING: ElectionCost = ringCost((n) => 2 * n - 1);
 export const WORST_RING: ElectionCost = ringCost((n) => (n * (n + 1)) / 2);
-/** The mean over all orders. */
+/** The average over all ring orders. */
 export const MEAN_RING: ElectionCost = ringCost((n) => n * harmonic(n));
 
-/** One candidate: the questions, the answers, and the first heartbeats. Each vote is stored before it is sent. */
+/**
+ * A Raft election with one candidate: vote requests, votes, and the first heartbeats. Each vote is
+ * stored durably before it's sent.
+ */
 export const RAFT_ELECTION: ElectionCost = ({ members: n, delayMs, writeMs }) => ({
   messages: 3 * (n - 1),
   transmissions: 1 + (n - 1) + 1,
@@ -46,13 +49,16 @@ export const RAFT_ELECTION: ElectionCost = ({ members: n, delayMs, writeMs }) =>
 export interface VoteTimes {
   readonly members: number;
   readonly alive: number;
-  /** The time of a message, in units of the shortest election timeout. Timeouts last one to two units. */
+  /** The message delay, in units of the minimum election timeout. Timeouts range from 1 to 2. */
   readonly delay: number;
-  /** The time of a durable write, in the same unit. */
+  /** How long a durable write takes, in the same units. */
   readonly write?: number;
 }
 
-/** The probability that so many members become candidates at the same time that none of them wins (Ongaro's thesis, 9.3). */
+/**
+ * The probability of a split vote, where so many members become candidates at once that none of
+ * them wins. See section 9.3 of Ongaro's thesis.
+ */
 function splitVoteProbability({ members, alive, delay }: VoteTimes): number {
   const enough = alive - Math.floor(members / 2) + 1;
   let sum = 0;
@@ -62,7 +68,7 @@ function splitVoteProbability({ members, alive, delay }: VoteTimes): number {
   return sum;
 }
 
-/** The mean time of an election from the start of fresh timers, in the same unit. */
+/** The mean time from resetting all timers to having a leader, in minimum election timeouts. */
 export function electionTime(times: VoteTimes): number {
   const { alive, delay, write = 0 } = times;
   return (1 + 1 / (alive + 1) + delay) / (1 - splitVoteProbability(times)) + delay + write;

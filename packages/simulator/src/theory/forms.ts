@@ -1,4 +1,7 @@
-/** Closed forms for the scenarios: answers, overtaking, false suspicions, failover and availability. */
+/**
+ * Closed-form predictions for the scenarios: response times, message reordering, false suspicions,
+ * failover times, and availability.
+ */
 
 /** 1 + 1/2 + … + 1/n */
 export function harmonic(n: number): number {
@@ -14,8 +17,9 @@ export function choose(n: number, k: number): number {
 }
 
 /**
- * The mean time until `needed` of `asked` members have answered, if every message takes an exponential time of mean 1. The
- * integral over the probability that answers are still missing.
+ * The mean time until `needed` out of `asked` members have responded, if message delays are
+ * exponentially distributed with mean 1. Computed by integrating the probability that too few
+ * responses have arrived.
  */
 export function answersMs(needed: number, asked: number): number {
   const step = 0.01;
@@ -29,14 +33,17 @@ export function answersMs(needed: number, asked: number): number {
   return sum * step;
 }
 
-/** The probability that a message overtakes one that was sent `apartMs` earlier; exponential delays of mean `meanMs`. */
+/**
+ * The probability that a message overtakes one sent `apartMs` earlier, if delays are exponentially
+ * distributed with mean `meanMs`.
+ */
 export function overtakingProbability(apartMs: number, meanMs: number): number {
   return 0.5 * Math.exp(-apartMs / meanMs);
 }
 
 /**
- * The probability of a false suspicion: the timeout is `slackMs` longer than a round trip, to which each way adds an
- * exponential time of mean `jitterMs`.
+ * The probability that a healthy member is declared dead. The timeout is `slackMs` longer than the
+ * minimum round trip, and each direction adds exponential jitter with mean `jitterMs`.
  */
 export function falseSuspicionProbability(slackMs: number, jitterMs: number): number {
   if (slackMs < 0) return 1;
@@ -47,13 +54,13 @@ export function falseSuspicionProbability(slackMs: number, jitterMs: number): nu
 export interface Failover {
   readonly ttlMs: number;
   readonly renewEveryMs: number;
-  /** How often candidates ask; 0 if they know when the lease ends. */
+  /** How often candidates poll, or 0 if they know when the lease expires. */
   readonly pollEveryMs: number;
-  /** The time of an acquisition without competition. */
+  /** How long it takes to acquire an uncontended lease. */
   readonly acquireMs: number;
 }
 
-/** The mean time without a holder after a holder of a lease has crashed. */
+/** The mean time from a holder's crash until another member has the lease. */
 export function meanFailoverMs({ ttlMs, renewEveryMs, pollEveryMs, acquireMs }: Failover): number {
   return ttlMs - renewEveryMs / 2 + pollEveryMs / 2 + acquireMs;
 }
@@ -71,7 +78,7 @@ export function quorumAvailability(n: number, needed: number, member: number): n
   return sum;
 }
 
-/** Two servers that may act only with the vote of the other one or of the witness. */
+/** The availability of two servers that each need a vote from the other server or the witness. */
 export function witnessAvailability(server: number, witness: number): number {
   return server ** 2 + 2 * server * (1 - server) * witness;
 }

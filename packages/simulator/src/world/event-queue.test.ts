@@ -4,7 +4,7 @@ import { EventQueue } from './event-queue.ts';
 
 const STEPS = fc.array(fc.option(fc.nat(20)), { maxLength: 300 });
 
-test('returns events by time, and those of one time in the order in which they were added', () => {
+test('returns events in time order, and breaks ties by insertion order', () => {
   fc.assert(
     fc.property(STEPS, (steps) => {
       const queue = new EventQueue<number>();

@@ -1,6 +1,6 @@
 /**
- * The future events of a simulation, ordered by time and then by the order in which they were added. A heap with four
- * children for each node, on typed arrays, so that long queues stay in the processor's cache.
+ * A priority queue of future events, ordered by time and then by insertion order. It's a 4-ary heap
+ * on typed arrays, so that long queues stay in the CPU cache.
  */
 export class EventQueue<T> {
   size = 0;

@@ -1,4 +1,4 @@
-/** What happens in a run, as data: the input of the checks, of diagrams and of printed traces. */
+/** The events that a run emits. Checks, diagrams, and printed traces are all built from them. */
 import type { Message } from '../machine.ts';
 import type { Host } from './host.ts';
 import type { Queueing } from './network.ts';

@@ -1,4 +1,6 @@
-/** The simulated machine that runs one member: the member's state and durable record, the clock, the timers. */
+/**
+ * The simulated machine that runs one member, with its state, durable record, clock, and timers.
+ */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import type { Message, Output } from '../machine.ts';
 
@@ -52,7 +54,7 @@ export class Host {
   requests = 0;
   /** Messages from and to this host arrive at this time or later. */
   delayedUntilMs = 0;
-  /** For how long its clock has stood still. */
+  /** The total time that this host's clock has been stopped. */
   stoppedMs = 0;
 
   constructor(id: number, random: Random, rate: number) {

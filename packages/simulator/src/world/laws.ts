@@ -1,4 +1,4 @@
-/** How long something takes in a simulated world: a fixed time, or one drawn from a distribution. */
+/** Probability distributions for simulated durations: constant, uniform, and exponential. */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 
 export type Law = (random: Random) => number;

@@ -71,7 +71,7 @@ test.each([
   expect(progress.acquire.sumMs).toBe(seconds * 1_000);
 });
 
-test('light needs 3.3 µs for a kilometre', () => {
+test('light takes 3.3 µs to travel a kilometer', () => {
   const delay = lightTime((member) => [member * 1_000, 0]);
   const ms = delay(seededRandom(1), { from: 0, to: 1, bytes: 1 }, 0);
   expect(ms).toBeCloseTo(0.003_335_6, 6);

@@ -1,4 +1,4 @@
-/** How messages travel. This file has the interface of all media and the usual one: a link for each pair of members. */
+/** The interface for network media, and the most common medium: point-to-point links. */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 
 /** The arrival time of a message that is lost. */

@@ -1,4 +1,4 @@
-/** Members that are somewhere and move: delays that follow from their distance, and links that exist only within a range. */
+/** Models members' positions and movement, which determine message delays and who's in range. */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import type { Link } from '../machine.ts';
 import type { Delay } from './network.ts';

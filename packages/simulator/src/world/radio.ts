@@ -1,9 +1,9 @@
-/** Radio: one channel that all members share, or directed antennas that reach only a few members at once. */
+/** Radio media: one shared channel, or directional antennas that reach a few members at a time. */
 import { LOST, type Medium } from './network.ts';
 
 export interface Channel {
   readonly kilobitsPerSecond: number;
-  /** What each frame has besides the message. The default is that of IEEE 802.15.4: preamble, header and checksum. */
+  /** The overhead per frame. Defaults to IEEE 802.15.4's preamble, header, and checksum. */
   readonly overheadBytes?: number;
   /** The probability that a receiver misses a transmission. */
   readonly loss?: number;
@@ -41,8 +41,9 @@ export interface Antennas {
 }
 
 /**
- * Directed antennas, as between planets. A member points one at the receiver, and leaves it there for a round trip, so that
- * the answer arrives. Further messages wait for a free antenna.
+ * Directional antennas, like the ones used between planets. A member points an antenna at the
+ * receiver and keeps it there for a round trip to pick up the response. Other messages wait for a
+ * free antenna.
  */
 export function directedAntennas({ delayMs, antennas }: Antennas): Medium {
   return (members) => {

@@ -1,8 +1,8 @@
-/** Random faults of chosen kinds, which have all ended at a given time. */
+/** Generates random faults of the chosen kinds, all of which are over by a given time. */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import type { Fault } from './setup.ts';
 
-/** `sleep` is a pause during which the clock stands still. */
+/** `sleep` is a pause that also stops the member's clock. */
 export type FaultKind = 'crash' | 'pause' | 'sleep' | 'partition';
 
 export interface FaultPlan {

@@ -1,4 +1,4 @@
-/** What the simulator needs to know about a run. Together with the seed it determines every event. */
+/** Describes a run. A setup and a seed together determine every event. */
 import type { Algorithm, Message } from '../machine.ts';
 import type { Law } from './laws.ts';
 import type { Medium } from './network.ts';
@@ -10,8 +10,8 @@ export type Fault = { readonly atMs: number } & (
   /** `memory: 'lost'` starts without the durable record, as if the disk had been replaced. */
   | { readonly type: 'restart'; readonly member: number; readonly memory: 'kept' | 'lost' }
   /**
-   * The process does nothing for a time; its messages and timers wait. With `clock: 'stops'` its clock stands still,
-   * too, like the monotonic clock of a laptop that sleeps.
+   * Freezes the process, so its messages and timers have to wait. With `clock: 'stops'`, its clock
+   * stops too, like the monotonic clock on a sleeping laptop.
    */
   | {
       readonly type: 'pause';
@@ -19,7 +19,7 @@ export type Fault = { readonly atMs: number } & (
       readonly forMs: number;
       readonly clock: 'runs' | 'stops';
     }
-  /** For a time, nothing that is sent from or to the member arrives. It arrives afterwards. */
+  /** Holds back all messages to and from the member for `forMs`, and then delivers them. */
   | { readonly type: 'delay'; readonly member: number; readonly forMs: number }
   /** Members of different groups cannot send to each other. `groups: []` repairs the network. */
   | { readonly type: 'partition'; readonly groups: readonly (readonly number[])[] }

@@ -1,6 +1,7 @@
 /**
- * A store-and-forward switch of Ethernet. A message waits at the receiver's port behind frames of other traffic, unless the
- * switch sends messages of the group first. It never interrupts a frame once it starts sending it.
+ * A store-and-forward Ethernet switch. A message queues behind other traffic at the receiver's
+ * port, unless the switch gives the group's messages priority. The switch never interrupts a frame
+ * that it has started to send.
  */
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import { exponential } from './laws.ts';

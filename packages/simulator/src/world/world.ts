@@ -1,6 +1,8 @@
 /**
- * A deterministic simulation of a group that runs one algorithm. The same setup and seed give the same events in the
- * same order. `packages/simulator/src/simulate.ts` is the usual way to run it; a page steps it and injects faults by hand.
+ * A deterministic simulation of a group that runs one algorithm. The same setup and seed always
+ * produce the same events in the same order. You'd normally run it with
+ * `packages/simulator/src/simulate.ts`, but you can also step through it and inject faults
+ * yourself.
  */
 import { type Random, seededRandom } from '../../../holdfast/src/base/random.ts';
 import type { Input, Message, Output } from '../machine.ts';
@@ -244,7 +246,7 @@ export class World {
     if (host.timers.get(name) !== localMs) return;
     const dueMs = host.realTime(localMs);
     if (dueMs > this.nowMs) {
-      // The clock has stood still meanwhile.
+      // The host's clock was stopped in the meantime, so the timer isn't due yet.
       this.#queue.push(dueMs, { type: 'timer', member: host.id, name, localMs });
       return;
     }
