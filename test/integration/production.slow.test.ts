@@ -144,7 +144,7 @@ test('a process that starts before its server connects when the server is there'
   const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
   const backend = { callTimeout: 100 };
   const refused = connect(url, { backend });
-  await expect(refused).rejects.toThrow(`cannot connect to etcd://127.0.0.1:${proxy.port}: `);
+  await expect(refused).rejects.toThrow(`Can't connect to etcd://127.0.0.1:${proxy.port}: `);
   const connecting = connected(url, { backend, waitTimeout: '1m' });
   await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
   proxy.target = server.port;

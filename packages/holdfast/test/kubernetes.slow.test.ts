@@ -29,7 +29,7 @@ test('a URL names the namespace and the options', () => {
     tokenOffset: 1e14,
     backendId: 'b',
   });
-  expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('no option "offset"');
+  expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('Unknown option "offset"');
 });
 
 // The cases run one by one. On a busy machine, the requests of one would delay the renewals of another beyond their TTL.
@@ -100,7 +100,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
       expect(Number((await run(command, 'command')).stdout)).toBeGreaterThan(1e14);
     }
     expect((await read('command')).spec.holderIdentity).toBe('');
-    await expect(run('run', 'command', '--shared')).rejects.toThrow('support only elections');
+    await expect(run('run', 'command', '--shared')).rejects.toThrow('only support elections');
   });
 
   test('contenders take turns with rising tokens, and leave no Lease', async () => {
@@ -211,12 +211,12 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
         ),
       });
     await expect(openAs('reader', ', update, delete', '')).rejects.toThrow(
-      'may not update, delete leases.coordination.k8s.io in the namespace "shop"',
+      'isn\'t allowed to update, delete leases.coordination.k8s.io in the namespace "shop"',
     );
     const locks = await openAs('narrow', '[leases]', '[leases]\n    resourceNames: [allowed]');
     await expect(locks.acquire('other')).rejects.toMatchObject({
       code: 'permission-denied',
-      message: expect.stringContaining('may not get leases'),
+      message: expect.stringContaining("isn't allowed to get leases"),
     });
   });
 

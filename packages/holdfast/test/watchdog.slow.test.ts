@@ -160,6 +160,8 @@ describe('the watchdog', () => {
   test('ends a process that stands still past its deadline while it holds something', () => {
     expect(result.signal).toBe('SIGKILL');
     expect(result.output).not.toContain('survived with a grant');
-    expect(result.output).toMatch(/the watchdog ends process \d+\. Its event loop was blocked/);
+    expect(result.output).toMatch(
+      /The watchdog is killing process \d+\. Its event loop was blocked/,
+    );
   });
 });

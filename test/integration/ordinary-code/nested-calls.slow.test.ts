@@ -43,7 +43,7 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
         isAfterTenSeconds: performance.now() - startedAtMs >= 10_000,
       })),
     );
-    await expect.poll(() => logs.filter((text) => /likely deadlock/.test(text))).not.toEqual([]);
+    await expect.poll(() => logs.filter((text) => /Likely deadlock/.test(text))).not.toEqual([]);
     expect(await Promise.all(calls)).toEqual(
       times(4, () => ({ ...DEADLOCK, isAfterTenSeconds: true })),
     );
@@ -78,7 +78,7 @@ describe.skipIf(!hasPostgres).concurrent('a task that the callback only started'
     });
     context.expect(await task).toBe('ran');
     context
-      .expect(logs.filter((text) => /likely deadlock.*set `waitTimeout`/.test(text)))
+      .expect(logs.filter((text) => /Likely deadlock.*set `waitTimeout`/.test(text)))
       .toHaveLength(1);
   });
 

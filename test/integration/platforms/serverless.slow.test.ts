@@ -79,7 +79,7 @@ test('what needs a running process or one machine is refused', async () => {
   await expect(connect('./never-created')).rejects.toMatchObject(UNSUPPORTED);
   await using locks = await connect('memory:');
   expect(() => locks.schedule('a', '0 2 * * *', () => {})).toThrow(
-    'use holdfast.withIdempotencyKey',
+    'deduplicate runs with holdfast.withIdempotencyKey',
   );
   expect(() => locks.distribute('a', ['b'], () => {})).toThrow('serverless');
 });
@@ -307,7 +307,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     const { holdfast } = await open();
     expect(() => holdfast.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
     expect(() => holdfast.schedule('b', '0 2 * * *', work)).toThrow(
-      'use holdfast.withIdempotencyKey',
+      'deduplicate runs with holdfast.withIdempotencyKey',
     );
   });
 

@@ -48,7 +48,7 @@ export const REDIS_PLATFORMS: readonly {
   {
     name: 'Redis Cloud, Active-Active',
     imitates: 'as Redis Cloud, and INFO has the section crdt',
-    refusal: /Active-Active.*use a database with one primary/,
+    refusal: /Active-Active.*Use a database with a single primary/,
     start: () =>
       startRestricted({
         ...REDIS_CLOUD,

@@ -1,4 +1,4 @@
-/** How an acquire ends while the backend is slow, silent or has lost the session. */
+/** Tests acquiring a lock when the backend is slow, is unresponsive, or has lost the session. */
 import { describe, expect, it } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import {
@@ -47,7 +47,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
     expect([await queues(), kept.held]).toMatchObject([[{ name: 'kept' }], true]);
   });
 
-  it('gets no grant from an answer that arrives after the deadline', async () => {
+  it("doesn't grant the lock if the response arrives after the deadline", async () => {
     const { locks, backend, link, clock, finish } = await setUp();
     link.inject(onMethod('open', NEVER_ARRIVES));
     link.apply = (batch) => backend.apply(batch).finally(() => clock.skip(0.97 * TTL_MS));
@@ -111,7 +111,7 @@ it.each(LOCKS)(
   },
 );
 
-it('a try without an answer returns undefined only if the lock is taken', async () => {
+it('`tryAcquire` without a response only returns undefined if the lock is taken', async () => {
   const { locks, other, link, finish } = await setUp();
   await other.acquire('taken');
   link.inject(onMethod('apply', NEVER_ARRIVES));
@@ -175,7 +175,7 @@ it('a lock request on several locks fails at once when one is released by force 
   expect(await queues()).toMatchObject([{ name: 'y', waiters: [] }]);
 });
 
-it('a lock request that was released by force before its answer came gives no grant', async () => {
+it("doesn't grant a lock that was forcibly released before the response arrived", async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const kept = await locks.acquire('kept');
   link.inject(onMethod('apply', delayResponse(50)));

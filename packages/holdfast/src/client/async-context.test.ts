@@ -1,4 +1,7 @@
-/** Background work of a client must not stay in the trace, or in the transaction, of the request that has started it. */
+/**
+ * Tests that a client's background tasks don't inherit the trace or transaction of the request that
+ * started them.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { expect, onTestFinished, test } from 'vitest';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
@@ -51,7 +54,7 @@ test.each(Object.entries(REQUESTS))(
   },
 );
 
-test('work runs in the context of its caller, also after a wait and in a shared batch', async () => {
+test("a callback runs in its caller's context, even after a wait and in a shared batch", async () => {
   const { locks, storage, finish } = await observe();
   const callers = ['first', 'second', 'third'];
   const runs = callers.map((caller) =>

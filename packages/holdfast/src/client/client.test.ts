@@ -1,4 +1,4 @@
-/** What `connect` opens, and how it ends while the backend does not answer. */
+/** Tests what `connect` opens, and what it does when the backend doesn't respond. */
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
@@ -26,7 +26,7 @@ it.each(['etcd', 'postgres'])(
     const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
     await eventually(() => sockets.size > 0, 'a connection');
     clock.advance(1_000);
-    expect(await connecting).toContain('no answer from the backend in 1000 ms');
+    expect(await connecting).toContain('No response from the lock backend in 1000 ms');
     await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
     silent.close();
   },
@@ -45,8 +45,8 @@ it.each(['etcd', 'postgres'])(
     const url = `${scheme}://u:secret@127.0.0.1:${port}/`;
     const connecting = connect(url, { waitTimeout: '10m', clock, log }).catch((error) => error);
     await eventually(() => messages.length > 0, 'the first message');
-    const place = `cannot connect to ${scheme}://127.0.0.1:${port}/`;
-    expect(messages[0]).toMatch(new RegExp(`^${place}, trying again: .*ECONNREFUSED`));
+    const place = `Can't connect to ${scheme}://127.0.0.1:${port}/`;
+    expect(messages[0]).toMatch(new RegExp(`^${place}, retrying: .*ECONNREFUSED`));
     clock.advance(600_000);
     const { message, cause } = await connecting;
     expect(message).toContain(place);
@@ -77,7 +77,7 @@ it('connects to a server on a socket', async () => {
   try {
     await using locks = await connect(`etcd+unix:${path}`);
     expect(await locks.withLock('a', ({ held }) => held)).toBe(true);
-    await expect(connect(`unix:${path}`)).rejects.toThrow(`write etcd+unix:${path}`);
+    await expect(connect(`unix:${path}`)).rejects.toThrow(`use etcd+unix:${path}`);
   } finally {
     await server.close();
     rmSync(directory, { recursive: true });
@@ -85,7 +85,7 @@ it('connects to a server on a socket', async () => {
 });
 
 it('refuses times that are probably meant in seconds', async () => {
-  const text = "600 means 600 ms; write '600s'";
+  const text = "600 means 600 ms, which may not be what you intended. Use '600s'";
   await expect(connect('memory:', { ttl: 600 })).rejects.toThrow(text);
   await using locks = await connect('memory:', { ttl: '600ms' });
   await expect(locks.acquire('a', { ttl: 600 })).rejects.toThrow(text);
@@ -93,12 +93,12 @@ it('refuses times that are probably meant in seconds', async () => {
   await expect(locks.ownedLocks.acquire('a', { owner: 'me', ttl: 600 })).rejects.toThrow(text);
   expect(() => locks.schedule('a', '0 0 1 1 *', () => {}, { timeout: 600 })).toThrow(text);
   const hour = 3600 as unknown as string;
-  await expect(locks.cooldown('b', hour)).rejects.toThrow("write '3600s'");
+  await expect(locks.cooldown('b', hour)).rejects.toThrow("Use '3600s'");
 });
 
 it('asks for the unit of a time', async () => {
   await using locks = await connect('memory:');
-  await expect(locks.acquire('a', { waitTimeout: '5' })).rejects.toThrow('with its unit');
+  await expect(locks.acquire('a', { waitTimeout: '5' })).rejects.toThrow('with a unit');
 });
 
 it('takes a time in days', async () => {
@@ -125,7 +125,9 @@ it.each([
   const make = (...extra: unknown[]): unknown =>
     Reflect.apply(locks[primitive], locks, [...given, ...extra]);
   expect(make(undefined)).toBeDefined();
-  expect(() => make({ waitTimeout: '3s' })).toThrow('no option');
+  expect(() => make({ waitTimeout: '3s' })).toThrow(
+    primitive === 'barrier' ? "doesn't take options" : 'Unknown option',
+  );
 });
 
 it('the methods of a leadership and the stop of a schedule work without their object', async () => {

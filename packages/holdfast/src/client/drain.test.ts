@@ -42,7 +42,7 @@ test.each(Object.entries(STARTS))('only a drain waits for the work: %s', async (
   expect(await closeDuring(start, undefined)).toBe(false);
 });
 
-test('a drain does not wait for a candidate, and takes no new schedule', async () => {
+test("a drain doesn't wait for a candidate, and rejects new schedules", async () => {
   await using leader = await connect('memory:');
   await leader.election('e').campaign();
   const locks = await connect(leader.backend);
@@ -54,7 +54,7 @@ test('a drain does not wait for a candidate, and takes no new schedule', async (
   expect(work).not.toHaveBeenCalled();
 });
 
-test('work that outlasts the drain loses its lock, and a lock-delay then runs', async () => {
+test('a callback that outlives the drain loses its lock, and the lock delay then applies', async () => {
   await using other = await connect('memory:');
   const log = vi.fn();
   const locks = await connect(other.backend, { log });
@@ -62,7 +62,7 @@ test('work that outlasts the drain loses its lock, and a lock-delay then runs', 
   await locks.acquire('delayed', { lockDelay: '1m' });
   await locks.close({ drain: '20ms' });
   expect(grant.held).toBe(false);
-  expect(log).toHaveBeenCalledWith('warn', expect.stringContaining('work still runs'), {});
+  expect(log).toHaveBeenCalledWith('warn', expect.stringContaining('tasks are still running'), {});
   expect(await other.tryAcquire('plain')).toBeDefined();
   expect(await other.tryAcquire('delayed')).toBeUndefined();
 });
@@ -119,7 +119,7 @@ test('a client that closes delays only the locks that it has held', async () => 
   expect(await queues()).toMatchObject([{ name: 'held' }]);
 });
 
-test('a drain whose work ends in time logs nothing', async () => {
+test("a drain doesn't log anything if its callbacks finish in time", async () => {
   const { locks, clock, finish, logged } = await setUp();
   const work = () => new Promise<void>((resolve) => clock.wakeAt(clock.now() + 1_000, resolve));
   await finish(Promise.all([locks.withLock('a', work), locks.close({ drain: '30s' })]));

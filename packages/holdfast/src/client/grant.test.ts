@@ -1,4 +1,4 @@
-/** The end of grants. */
+/** Tests what happens when a lock is released or lost. */
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.ts';
@@ -13,7 +13,7 @@ it('a listener that throws does not keep the other grants of a lost session from
   await backend.end(first.sessionId);
   await pass();
   expect(signal.reason).toMatchObject({ code: 'lock-lost', details: { reason: 'revoked' } });
-  expect(logged).toContain('a listener of the grant threw: Error: broken');
+  expect(logged).toContain('A listener on the grant threw an error: Error: broken');
 });
 
 it('after a forced release the holder learns the reason, and gives up its other names', async () => {
@@ -31,14 +31,14 @@ it('a run that is paused past its deadline names the causes, and does not say th
     code: 'lock-lost',
     outcome: 'unknown',
     message: expect.stringContaining(
-      'event loop was blocked, or the process or machine was suspended',
+      'event loop was blocked, or while the process or machine was suspended',
     ),
     details: { reason: 'suspended' },
   });
 });
 
 it.each(GRANTS)(
-  'a release of %s without an answer ends after 2 s, and the session continues with it',
+  'releasing %s without a response resolves after 2 s, and the session keeps retrying',
   async (_, take) => {
     const { locks, link, pass, queues } = await setUp({ ttl: '1m' });
     const grant = await take(locks);

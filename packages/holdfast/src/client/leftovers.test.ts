@@ -1,4 +1,4 @@
-/** Calls that have ended leave no timer, session or report behind. */
+/** Tests that finished calls don't leave timers, sessions, or reports behind. */
 import { expect, test, vi } from 'vitest';
 import { setUp } from '../../../../test/support/clients.ts';
 import { delayResponse, onMethod } from '../testing/verdicts.ts';
@@ -11,7 +11,7 @@ test('a time limit and a session leave no timer', async () => {
   expect(clock.nextAlarmAt()).toBeUndefined();
 });
 
-test('`onWait` hears nothing after the grant, also of a read that was under way', async () => {
+test("`onWait` isn't called after the grant, even for a read that was in flight", async () => {
   const { locks, other, link, pass } = await setUp();
   const held = await other.acquire('a');
   link.inject(onMethod('queues', delayResponse(500)));

@@ -1,4 +1,4 @@
-/** No call outlasts its `waitTimeout`, its signal or its client. */
+/** Tests that calls stop when `waitTimeout` runs out, their signal aborts, or the client closes. */
 
 import { once } from 'node:events';
 import { describe, expect, it, vi } from 'vitest';

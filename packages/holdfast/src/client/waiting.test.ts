@@ -1,4 +1,4 @@
-/** What the caller and the log learn about a wait. */
+/** Tests how waits are reported to the caller and the log. */
 
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
@@ -25,7 +25,7 @@ it.each(EXCLUSIVE)('a long wait for %s is logged once', async (_, take) => {
   await take(other);
   trackSettlement(take(locks));
   await pass(15_000);
-  expect(logged).toEqual([expect.stringMatching(/^waiting for "a".*, behind other since/)]);
+  expect(logged).toEqual([expect.stringMatching(/^Waiting for "a".*, held by other since/)]);
 });
 
 it('calls that wait for one lock share the reads for their reports', async () => {
@@ -41,7 +41,7 @@ it('calls that wait for one lock share the reads for their reports', async () =>
   expect(reads.mock.calls.length).toBeLessThan(5);
 });
 
-it('a wait goes on when `onWait` rejects, and leaves no timer behind', async () => {
+it("a wait continues when `onWait` rejects, and doesn't leak a timer", async () => {
   const { locks, clock, pass } = await setUp();
   const held = await locks.acquire('a');
   const timers = clock.pending;
@@ -51,7 +51,7 @@ it('a wait goes on when `onWait` rejects, and leaves no timer behind', async () 
   expect(clock.pending).toBe(timers);
 });
 
-it('a wait that times out names the holder, also if the backend is far away', async () => {
+it('a wait that times out names the holder, even if the backend is far away', async () => {
   const { locks, other, link, clock, pass } = await setUp();
   await other.acquire('a');
   const read = link.queues.bind(link);

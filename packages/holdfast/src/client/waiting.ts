@@ -36,7 +36,7 @@ const REPORT_EVERY_MS = 1_000;
 const LAST_LOOK_MS = 500;
 /** Two tasks in one process may be deadlocked, or a task may be waiting for itself. */
 const SAME_PROCESS_HINT =
-  " The holder is another task in this same process, so check that it isn't waiting for this call. If the holder has lost its session, this wait will end by itself.";
+  " The holder is another task in this same process, so check that it isn't waiting for this call. If the holder has lost its session, this wait will resolve automatically.";
 const NO_HOLDER_HINT =
   ', which has no holder. Either the backend lost data and is giving former holders time to stop, or a transaction just finished';
 

@@ -1,11 +1,14 @@
-/** Writes whose answers are lost: each is applied at most once, and its outcome is reported truly. */
+/**
+ * Tests that a write whose response is lost is applied at most once, and that its outcome is
+ * reported correctly.
+ */
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { delayResponse, dropRequest, dropResponse, failWith } from '../testing/verdicts.ts';
 import type { LockClient } from './client.ts';
 
-/** The next batch is applied, but no answer arrives until the session has expired. */
+/** The next batch is applied, but no response arrives until the session has expired. */
 async function loseAnswerAndSession<T>(
   call: (locks: LockClient) => Promise<T>,
   meanwhile?: (other: LockClient) => Promise<unknown>,
@@ -26,13 +29,13 @@ async function loseAnswerAndSession<T>(
 
 const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
 
-describe('if the answer is lost with the session,', () => {
+describe('if the response is lost along with the session,', () => {
   it('an addition is unknown, and counts once', async () => {
     const { error, other } = await loseAnswerAndSession((locks) => locks.counter('c').add(1));
     expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
   });
 
-  it('a transaction is not repeated, even if its keys are as before', async () => {
+  it("a transaction isn't retried, even if its keys are unchanged", async () => {
     const { error, other } = await loseAnswerAndSession(
       (locks) => locks.cell('job').update(() => 'todo'),
       (locks) => locks.transact((one) => one.delete('job')),
@@ -64,7 +67,7 @@ describe('if the answer is lost with the session,', () => {
   });
 });
 
-it('a write that was certainly not applied goes on after an outage of any length', async () => {
+it("a write that definitely wasn't applied is retried after an outage of any length", async () => {
   const { locks, link, pass, finish } = await setUp();
   const outage = link.inject(() => failWith('unavailable', 'rejected'));
   const writing = locks.cell('x').compareAndSet(0, 'a');

@@ -1,4 +1,4 @@
-/** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
+/** Runs the example from docs/guides/frameworks.md in two NestJS applications. */
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -124,7 +124,7 @@ test('control: with the decorator of @nestjs/schedule, every instance executes e
 });
 
 test('a schedule without a name is refused, and a disabled one does not run', async () => {
-  expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/expected a name/);
+  expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/needs a name/);
   const app = await start(EXAMPLE.replace("name: 'report'", "name: 'report', disabled: true"));
   await runOnce(app.get(LockClient), 'other');
   expect(await listLockSchedules(app.get(LockClient))).toMatchObject([{ name: 'other' }]);
@@ -141,12 +141,14 @@ test('a class can replace the schedule that it inherits', async () => {
   expect(await names()).toEqual(['own']);
 });
 
-test('a provider that exists only during a request is refused', async () => {
+test('rejects a request-scoped provider', async () => {
   const changed = EXAMPLE.replace('@Injectable()', '@Injectable({ scope: 2 })');
-  await expect(start(changed)).rejects.toThrow(/Reports .* only during a request/);
+  await expect(start(changed)).rejects.toThrow(/Reports .* request-scoped/);
 });
 
 test('a module without a factory is refused, and so is a scheduled transaction without a guard', async () => {
   expect(() => nestjs.HoldfastModule.forRootAsync({})).toThrow(/expected \{ useFactory/);
-  await expect(start(EXAMPLE.replaceAll('Cron', 'DatabaseCron'))).rejects.toThrow(/needs a guard/);
+  await expect(start(EXAMPLE.replaceAll('Cron', 'DatabaseCron'))).rejects.toThrow(
+    /needs a database/,
+  );
 });

@@ -106,12 +106,14 @@ describe('a lock', () => {
     expect(only('holdfast.hold').parentSpanContext?.spanId).toBe(parent);
   });
 
-  test('that is busy or not free in time says so', async () => {
+  test("that's busy or times out reports that result", async () => {
     const locks = await clientOn(backend);
     const holder = await connect(backend);
     await holder.acquire('a');
     expect(await locks.tryAcquire('a')).toBeUndefined();
-    await expect(locks.acquire('a', { waitTimeout: 30 })).rejects.toThrow('not free');
+    await expect(locks.acquire('a', { waitTimeout: 30 })).rejects.toThrow(
+      'Timed out waiting for "a"',
+    );
     const [tried, waited] = spans.named('holdfast.acquire');
     expect(tried?.attributes['holdfast.result']).toBe('busy');
     expect(tried?.status.code).toBe(SpanStatusCode.UNSET);
@@ -179,7 +181,7 @@ test('every primitive that grants something makes both spans', async () => {
 });
 
 describe('a server', () => {
-  test('goes on from the context in the metadata of our backend', async () => {
+  test("continues from the context in our backend's metadata", async () => {
     const server = await serving(true);
     const locks = await clientOn(`etcd://127.0.0.1:${server.port}`);
     await locks.withLock('opens the session', () => {});
@@ -215,7 +217,7 @@ describe('a server', () => {
     await locks.close();
   });
 
-  test('goes on from traceparent of the JSON gateway', async () => {
+  test("continues from the JSON gateway's traceparent", async () => {
     const server = await serving(true);
     const traceId = '0af7651916cd43dd8448eb211c80319c';
     const headers = { traceparent: `00-${traceId}-b7ad6b7169203331-01` };

@@ -14,7 +14,7 @@ test('gives a free place to the task that has waited longest', async () => {
   expect(begun).toEqual(['first']);
 });
 
-test('a task whose signal aborts while it waits never begins, and takes no place', async () => {
+test("a task that's aborted while waiting never starts or takes a slot", async () => {
   const limit = new ConcurrencyLimit(1);
   const controller = new AbortController();
   let hasBegun = false;
@@ -30,7 +30,7 @@ test('a task whose signal aborts while it waits never begins, and takes no place
   expect({ hasBegun, isIdle: limit.isIdle }).toEqual({ hasBegun: false, isIdle: true });
 });
 
-test('a wait that was cancelled before it began takes no place', async () => {
+test("a wait that's cancelled before it starts doesn't take a slot", async () => {
   const limit = new ConcurrencyLimit(1);
   void limit.enter();
   const waiting = limit.enter((fail) => {

@@ -5,9 +5,9 @@ describe('names and keys', () => {
   test('names that would collide with other keys are refused', () => {
     const reserved = ['.holdfast/x', 'a.holdfast/semaphore/line'];
     for (const name of ['', '/a', 'a/', 'a\0b', ...reserved, 'x'.repeat(513), 'a\ud800']) {
-      expect(() => checkName(name, '')).toThrow(/is not a name/);
+      expect(() => checkName(name, '')).toThrow(/is not a valid name/);
     }
-    expect(() => checkName('holdfast/semaphore/line', 'a.')).toThrow(/without ".holdfast\/"/);
+    expect(() => checkName('holdfast/semaphore/line', 'a.')).toThrow(/contain ".holdfast\/"/);
     expect(checkName('orders/42', '')).toBe('orders/42');
     expect(checkName('x'.repeat(507), 'shop/')).toHaveLength(507);
     expect(() => checkName('x'.repeat(508), 'shop/')).toThrow(/512 characters/);

@@ -71,7 +71,7 @@ describe('the form of a signed token', () => {
     );
   });
 
-  it('rejects every other text with token-unsigned, also if it is signed', () => {
+  it("rejects every other string with token-unsigned, even if it's signed", () => {
     const piece = fc.oneof(
       fc.constantFrom('hf1', 'k1', '', 'e30', 'bnVsbA', '.', '..', '=', '\0'),
       fc.string({ unit: 'binary', maxLength: 30 }),
@@ -110,7 +110,7 @@ describe('the form of a signed token', () => {
     );
   });
 
-  it('takes no claims of another kind, even under a signature that holds', () => {
+  it('rejects claims of the wrong type, even with a valid signature', () => {
     const body = { t: 34, n: '', r: 'orders/42', h: 'h', e: 10_000 };
     expect(
       fault(() => readSignedToken(signedBody(JSON.stringify(body)), own, at(0))),
@@ -183,7 +183,9 @@ describe('the form of a signed token', () => {
     ]) {
       expect(() => writeSignedToken({ ...claims, ...odd }, 'k1', sign)).toThrow(HoldfastError);
     }
-    expect(() => writeSignedToken({ ...claims, token: 0 }, 'k1', sign)).toThrow('not a token');
+    expect(() => writeSignedToken({ ...claims, token: 0 }, 'k1', sign)).toThrow(
+      'A fencing token must be',
+    );
   });
 });
 

@@ -113,7 +113,7 @@ export class Injector<M extends { readonly method: string }> {
   /** Ends all waits, and drops the messages that are on their way. */
   close(): void {
     this.#closing.abort(
-      new HoldfastError('closed', 'the backend has been closed', { outcome: 'unknown' }),
+      new HoldfastError('closed', 'The lock backend has been closed.', { outcome: 'unknown' }),
     );
   }
 

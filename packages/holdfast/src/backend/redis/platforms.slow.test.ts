@@ -1,4 +1,4 @@
-/** Holdfast on servers that restrict `INFO` or scripts, as managed services do. */
+/** Tests servers that restrict `INFO` or scripting, as managed services do. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Redis as IoRedis } from 'ioredis';
@@ -33,14 +33,14 @@ const SERVERS = [
   restricted('no EVAL', { without: 'EVAL EVALSHA' }, /EVAL.*enable it|must allow EVAL/),
 ];
 const WITHOUT_ID = ['Redis Cloud', 'Upstash', 'no INFO'];
-/** The user `limited` may do everything except `INFO`, also after a restart. */
+/** The `limited` user can run everything except `INFO`, even after a restart. */
 const TWO_USERS = { args: '--user limited on >secret ~* &* +@all -info'.split(' ') };
 
 const limitedUrl = ({ url }: Redis): string => url.replace('//', '//limited:secret@');
 const refused = (text: RegExp) => ({ code: 'unsupported', message: expect.stringMatching(text) });
 
 function createClient(url: string): IoRedis {
-  // The ready check of ioredis itself fails on a server that does not know INFO.
+  // The ioredis ready check fails on a server that doesn't support INFO.
   const client = new IoRedis(url, { enableReadyCheck: false }).on('error', () => {});
   onTestFinished(() => client.disconnect());
   return client;
@@ -79,7 +79,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       await expect(write(oldText)).rejects.toMatchObject({ code: 'stale-token' });
       await redlock.quit();
 
-      const risk = /two holders.*guards still refuse/;
+      const risk = /two holders.*guards still reject/;
       expect(warnings).toEqual(WITHOUT_ID.includes(name) ? [expect.stringMatching(risk)] : []);
       expect(warnings.join().includes('maxmemory-policy')).toBe(name === 'no INFO');
       const { code, out } = await runCommand(await loadProgram(['doctor']), [
@@ -134,7 +134,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     expect(await readEpoch(server.url)).not.toBe(epoch);
   });
 
-  test('a session outlasts the loss of the right to INFO, which is tried again after an hour', async () => {
+  test('a session survives losing permission for INFO, which is retried after an hour', async () => {
     await using server = await startRedis();
     let skippedMs = 0;
     const clock: Clock = {
@@ -182,9 +182,9 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 });
     expect(stderr.match(/HOLDFAST_REDIS_INFO.*/g)).toEqual(
       [
-        /two holders.*allow INFO$/,
+        /two holders.*allow INFO\.$/,
         /two holders.*maxmemory-policy/,
-        /: this Redis does not tell/,
+        /: This Redis server doesn't report/,
       ].map((text) => expect.stringMatching(text)),
     );
   });

@@ -1,4 +1,4 @@
-/** The laws of the replicated sets, on random histories of copies that are merged in any order. */
+/** Tests the CRDT laws on random histories, with replicas merged in any order. */
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
@@ -151,7 +151,7 @@ describe('a set with add and remove', () => {
     const [one, two] = [ObservedRemoveSet.parse(text), ObservedRemoveSet.parse(text)];
     one.add('a');
     two.add('b');
-    expect(() => one.merge(two)).toThrow('add the elements of one copy to a new set');
+    expect(() => one.merge(two)).toThrow('Replace one of them with a new set');
     // The advice of the error helps.
     const replacement = new ObservedRemoveSet();
     for (const kept of two) replacement.add(kept);
@@ -189,8 +189,8 @@ it('a set that only grows is the same after merges in any order', () => {
 
 it('text that is no set is refused', () => {
   for (const text of ['', '7', 'null', '{}', '[1]', '{"actor":"a","seen":[["a"]]}']) {
-    expect(() => GrowOnlySet.parse(text), text).toThrow('cannot parse the set');
-    expect(() => ObservedRemoveSet.parse(text), text).toThrow('cannot parse the set');
+    expect(() => GrowOnlySet.parse(text), text).toThrow("Can't parse the set");
+    expect(() => ObservedRemoveSet.parse(text), text).toThrow("Can't parse the set");
   }
   expect(() => new GrowOnlySet().add(undefined as never)).toThrow('must be strings');
 });

@@ -38,7 +38,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     locks.election('x').lead(() => {}, { valeu: 'a' } as never),
   'a close with a mistyped option': async () => locks.close({ drian: '5s' } as never),
   'a lock that would contain other primitives': async () => locks.tryAcquire('x.holdfast'),
-  'a try that should wait': () => locks.tryAcquire('x', { waitTimeout: '5s' } as never),
+  'tryAcquire with a waitTimeout': () => locks.tryAcquire('x', { waitTimeout: '5s' } as never),
   'a candidate with a mistyped option': () => locks.election('x').campaign({ valeu: 'a' } as never),
   'a read with a mistyped option': () => locks.cell('x').get({ timeout: 100 } as never),
   'a lock with a mistyped option': () => locks.acquire('x', { lockDealy: '1s' } as never),
@@ -110,7 +110,7 @@ it.each(Object.entries(CALLS))('%s is refused and changes nothing', async (_, ca
 it('takes at most 32 locks at once', async () => {
   const names = Array.from({ length: 32 }, (_, i) => `name-${i}`);
   await (await locks.acquire(names)).release();
-  await expect(locks.acquire([...names, 'one more'])).rejects.toThrow('expected 1 to 32 names');
+  await expect(locks.acquire([...names, 'one more'])).rejects.toThrow('must have 1 to 32 names');
 });
 
 it('a member keeps its value if the new one is no text', async () => {
@@ -127,7 +127,7 @@ it('says which type an option has', async () => {
 it('names the options that exist', async () => {
   const call = locks.acquire('x', { timeout: 100 } as never);
   await expect(call).rejects.toThrow(
-    'there is no option "timeout"; the options are: waitTimeout, signal',
+    'Unknown option "timeout". Valid options are: waitTimeout, signal',
   );
 });
 
@@ -140,16 +140,16 @@ it.each([
 ])(
   'the URL of a server without its scheme, %s, is refused with the right one',
   async (url, right) => {
-    await expect(connect(url)).rejects.toThrow(`write ${right}`);
+    await expect(connect(url)).rejects.toThrow(new RegExp(`[Uu]se ${right} `));
   },
 );
 
 it('refuses the name that SQLite has for memory, instead of creating a directory', async () => {
-  await expect(connect(':memory:')).rejects.toThrow('write memory:');
+  await expect(connect(':memory:')).rejects.toThrow('use "memory:"');
 });
 
 it('shows a claimant that is a number without quotation marks', async () => {
-  await expect(locks.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
+  await expect(locks.unique('x').claim(17 as never)).rejects.toThrow('as a string, got 17');
 });
 
 it('shows a grant in one line', async () => {
@@ -160,7 +160,9 @@ it('shows a grant in one line', async () => {
 });
 
 it('a guard without a grant says what it expects', () => {
-  expect(() => parsePresented(missing)).toThrow(/not a grant: show what `acquire` answered/);
+  expect(() => parsePresented(missing)).toThrow(
+    /not a grant\. Pass the grant that `acquire` returned/,
+  );
 });
 
 it.each([0, 0.49])('accepts a drift of %d', (drift) => acquireWith({ drift }));

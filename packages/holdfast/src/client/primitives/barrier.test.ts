@@ -1,4 +1,4 @@
-/** Barriers that are open only for a moment, and waiting during an outage. */
+/** Tests barriers that only open briefly, and waiting during an outage. */
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
 import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
@@ -11,7 +11,7 @@ it.each([true, false])(
     await other.barrier('x').hold();
     link.inject(onMethod('followRecords', delayResponse(100)));
     const waiting = trackSettlement(locks.barrier('x').wait());
-    // The stream is open, and its first update is on its way.
+    // The stream is open, and its first update is in flight.
     await pass(150);
     if (wasOpen) await other.barrier('x').release();
     await other.barrier('x').hold();
@@ -44,7 +44,7 @@ it.each([0, 600])(
   },
 );
 
-it('waiters share one stream, which outlasts the first of them', async () => {
+it('waiters share one stream, which outlives the first waiter', async () => {
   const { locks, link, pass, finish } = await setUp();
   await locks.barrier('x').hold();
   const streams = vi.spyOn(link, 'followRecords');

@@ -7,6 +7,6 @@ it('a backend that can forget writes refuses each primitive that keeps data in i
   Object.assign(backend, { properties: { name: 'cache', allowsPermanentRecords: false } });
   await using locks = await connect(backend);
   for (const primitive of ['unique', 'counter', 'stock', 'cell'] as const)
-    expect(() => locks[primitive]('a')).toThrow(`locks.${primitive}(): cache can forget`);
+    expect(() => locks[primitive]('a')).toThrow(`locks.${primitive}(): cache can lose`);
   await expect(locks.transact(() => {})).rejects.toMatchObject({ code: 'unsupported' });
 });

@@ -42,7 +42,7 @@ describe('an election', () => {
     expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
   });
 
-  it('`lead` does not take an outage in its work for that of a guard', async () => {
+  it("`lead` doesn't mistake an outage in its callback for a guard outage", async () => {
     const outage = new HoldfastError('unavailable', 'another backend is down');
     const work = vi.fn().mockRejectedValueOnce(outage);
     await expect(connect('a').election('e').lead(work)).rejects.toBe(outage);
@@ -51,21 +51,24 @@ describe('an election', () => {
   it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
     ['ended its session', ({ session }) => backend.end(session.id)],
     ['removed its lock request', () => connect('b').forceRelease('e', { reason: 'a test' })],
-  ])('campaigns again if the work fails first after an operator has %s', async (_, takeAway) => {
-    const unnoticing = faultyBackend(backend, { clock: new ManualClock() });
-    unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
-    await using locks = new LockClient(unnoticing, { log: () => {} });
-    let terms = 0;
-    await locks.election('e').lead(async (leadership) => {
-      if (++terms > 1) return;
-      await takeAway(leadership);
-      expect(leadership.held).toBe(true);
-      throw new Error('a guard has refused the write');
-    });
-    expect(terms).toBe(2);
-  });
+  ])(
+    'campaigns again if the callback is the first to fail after an operator has %s',
+    async (_, takeAway) => {
+      const unnoticing = faultyBackend(backend, { clock: new ManualClock() });
+      unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
+      await using locks = new LockClient(unnoticing, { log: () => {} });
+      let terms = 0;
+      await locks.election('e').lead(async (leadership) => {
+        if (++terms > 1) return;
+        await takeAway(leadership);
+        expect(leadership.held).toBe(true);
+        throw new Error('a guard has refused the write');
+      });
+      expect(terms).toBe(2);
+    },
+  );
 
-  it('warns if the work of `lead` goes on after a loss', async () => {
+  it('warns if the `lead` callback keeps running after a loss', async () => {
     const clock = new ManualClock();
     const log = vi.fn();
     await using locks = new LockClient(backend, { clock, log, ttl: '10m' });
@@ -79,12 +82,12 @@ describe('an election', () => {
     });
     expect(log).toHaveBeenCalledWith(
       'error',
-      expect.stringContaining('the work goes on'),
+      expect.stringContaining('the callback is still running'),
       expect.anything(),
     );
   });
 
-  it('ends `lead` with the error of the work, also if that concerns another grant or client', async () => {
+  it("rejects `lead` with the callback's error, even if it's about another grant or client", async () => {
     const [locks, closed] = [connect('a'), connect('b')];
     await closed.close();
     const printer = await locks.acquire('printer');
@@ -99,7 +102,10 @@ describe('an election', () => {
   });
 
   it.each([
-    [new Error('flush failed'), ['"e": the work failed while it stopped: Error: flush failed']],
+    [
+      new Error('flush failed'),
+      ['The leader callback for "e" failed while stopping: Error: flush failed'],
+    ],
     [new DOMException('aborted', 'AbortError'), []],
   ])(
     'logs an error of the work after the signal of `lead`, unless it is the abort: %s',
@@ -132,7 +138,7 @@ describe('an election', () => {
     );
   });
 
-  it('ends `lead` when the work has resigned, also with its error', async () => {
+  it('finishes `lead` after the callback resigns, even if it throws', async () => {
     const locks = connect('a');
     const work = vi.fn((leadership: Leadership) => leadership.resign());
     await locks.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });

@@ -1,4 +1,4 @@
-/** A full store refuses what needs room, and allows all that makes room. */
+/** Tests that a full store rejects operations that need space, but allows any that free it. */
 import { expect, it } from 'vitest';
 import { GRANTS, setUp } from '../../../../../test/support/clients.ts';
 

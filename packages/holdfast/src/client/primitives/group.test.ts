@@ -1,4 +1,4 @@
-/** The events of a group for a reader that has to read the members again. */
+/** Tests the events that a group yields when it has to reload its members. */
 import { expect, it } from 'vitest';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../client.ts';

@@ -20,14 +20,17 @@ const KINDS: [
 
 const fenceMock = () => vi.fn<Fenceable['fence']>().mockResolvedValue();
 
-test.each(KINDS)('a try runs the callback only if the %s is free', async (_, tryRun) => {
-  await using locks = await connect('memory:');
-  const inner = vi.fn();
-  const outer = await tryRun(locks, () => tryRun(locks, inner));
-  expect(outer).toEqual({ ran: true, value: { ran: false } });
-  expect(inner).not.toHaveBeenCalled();
-  expect(await tryRun(locks, inner)).toMatchObject({ ran: true });
-});
+test.each(KINDS)(
+  'a non-waiting call only runs the callback if the %s is free',
+  async (_, tryRun) => {
+    await using locks = await connect('memory:');
+    const inner = vi.fn();
+    const outer = await tryRun(locks, () => tryRun(locks, inner));
+    expect(outer).toEqual({ ran: true, value: { ran: false } });
+    expect(inner).not.toHaveBeenCalled();
+    expect(await tryRun(locks, inner)).toMatchObject({ ran: true });
+  },
+);
 
 test('a semaphore has its own ttl, unless the call names one', async () => {
   await using locks = await connect('memory:');
@@ -58,7 +61,7 @@ test('elections, groups and read-write locks have their own ttl', async () => {
   expect(grants.map(({ session }) => session.ttlMs)).toEqual([30_000, 30_000, 30_000]);
 });
 
-test('the work starts when all guards have raised their marks', async () => {
+test('the callback starts once all guards have advanced their high-water marks', async () => {
   await using locks = await connect('memory:');
   const raised = deferred<void>();
   const guards = [{ fence: fenceMock() }, { fence: fenceMock().mockReturnValue(raised.promise) }];
@@ -83,7 +86,7 @@ test('if a guard fails, the work does not run, and the lock is free', async () =
 test.each([
   ['signal', () => ({ signal: AbortSignal.timeout(200) })],
   ['wait', () => ({ waitTimeout: 200 })],
-])('%s ends the wait for a guard that does not answer', async (_, limit) => {
+])('%s cancels the wait for an unresponsive guard', async (_, limit) => {
   await using locks = await connect('memory:');
   const guards = [{ fence: () => new Promise<void>(() => {}) }];
   const running = locks.withLock('a', () => {}, { guards, ...limit() });
@@ -91,7 +94,7 @@ test.each([
   expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
-test('a token that is too old is replaced, but not for ever', async () => {
+test("a token that's too old is replaced, but only a limited number of times", async () => {
   await using locks = await connect('memory:');
   const tooOld = new HoldfastError('token-too-old', 'forgotten');
   const fence = fenceMock().mockRejectedValueOnce(tooOld);
@@ -116,10 +119,12 @@ test('a candidate campaigns again while a guard is down, but not if it is the wr
 test('a guard that was not awaited is refused', async () => {
   await using locks = await connect('memory:');
   const guards = [Promise.resolve({ fence: fenceMock() }) as never];
-  await expect(locks.withLock('a', () => {}, { guards })).rejects.toThrow('a list of open guards');
+  await expect(locks.withLock('a', () => {}, { guards })).rejects.toThrow(
+    'a list of open PostgreSQL, Redis, or file guards',
+  );
 });
 
-test('`tryRun` gives up on a guard that does not answer, and releases the lock', async () => {
+test('`tryRun` gives up on an unresponsive guard, and releases the lock', async () => {
   const { locks, pass } = await setUp();
   const guards = [{ fence: () => new Promise<void>(() => {}) }];
   const failed = vi.fn();

@@ -1,4 +1,4 @@
-/** Stocks: what a share may do, and what its holder may do after it was taken back. */
+/** Tests stocks and their shares, including what a holder can do after its share is reclaimed. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -44,7 +44,7 @@ describe('a share', () => {
     await seats.release(a);
     expect(await seats.refill(b, 5)).toBe(6);
     expect((await seats.inspect()).free).toBe(0);
-    expect(() => a.take()).toThrow('has been released');
+    expect(() => a.take()).toThrow('was released or reclaimed');
     await seats.release(a);
     await seats.release(b);
     expect(await seats.inspect()).toEqual({ free: 6, shares: [] });
@@ -65,14 +65,16 @@ describe('a share', () => {
     expect(await seats.refill(again, 1)).toBe(1);
     await seats.release(again);
     expect((await seats.inspect()).free).toBe(4);
-    expect(() => Share.resume(String(again), { used: 6 })).toThrow('had ended');
-    expect(() => Share.resume('{"lock":"a","token":1}', { used: 6 })).toThrow('text of a share');
+    expect(() => Share.resume(String(again), { used: 6 })).toThrow('was no longer held');
+    expect(() => Share.resume('{"lock":"a","token":1}', { used: 6 })).toThrow(
+      "Can't parse the share",
+    );
   });
 
   it('belongs to one stock', async () => {
     const share = await locks.stock('seats').share(0);
     await expect(locks.stock('other').release(share)).rejects.toThrow(
-      'expected a share of "other"',
+      'Expected a share of the stock "other"',
     );
     await expect(locks.stock('seats').refill(share, -1)).rejects.toMatchObject({
       code: 'invalid-argument',
@@ -127,7 +129,7 @@ it('no unit is lost or made, whichever answer of the backend is lost', async () 
   }
 });
 
-describe('the units of a call without an answer come back', () => {
+describe('units return to the stock after a call without a response', () => {
   let network: FaultyBackend;
   let world: SimulatedWorld;
   beforeEach(async () => {
@@ -157,7 +159,7 @@ describe('the units of a call without an answer come back', () => {
     return await done;
   };
 
-  /** The request for a share is applied, and its answer is lost. */
+  /** The request for a share is applied, but its response is lost. */
   const loseShare = async (seats: Stock): Promise<InstalledFault> => {
     await finish(seats.add(10));
     const outage = network.inject(onMethod('apply', dropResponse()));
@@ -228,17 +230,17 @@ describe('a share that is taken back', () => {
     expect(await seats.reclaim(lost.id, () => 0)).toBe(0);
   });
 
-  it('comes back once, also after a failed attempt and from two processes', async () => {
+  it('is returned only once, even after a failed attempt or from two processes', async () => {
     const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
     const fail = (): never => {
-      throw new Error('the database is away');
+      throw new Error('the database is down');
     };
-    await expect(seats.reclaim(lost.id, fail)).rejects.toThrow('the database is away');
+    await expect(seats.reclaim(lost.id, fail)).rejects.toThrow('the database is down');
     const refusal = { code: 'invalid-argument', outcome: 'unknown' };
     await expect(seats.reclaim(lost.id, () => -7)).rejects.toMatchObject(refusal);
-    // Its size may not change any more.
+    // Its size can no longer change.
     await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'lock-lost' });
     await seats.release(lost);
     expect((await seats.inspect()).shares).toMatchObject([{ id: lost.id, reclaimed: true }]);
@@ -258,7 +260,9 @@ describe('a share that is taken back', () => {
     const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
-    await expect(seats.reclaim(lost.id, () => 9)).rejects.toThrow('share of 8, got 9');
+    await expect(seats.reclaim(lost.id, () => 9)).rejects.toThrow(
+      "share's 8 units were recorded as used, but got 9",
+    );
   });
 
   it('is not waited for longer than the limit of the call', async () => {

@@ -71,7 +71,7 @@ it('a transaction with a forgotten `await` changes nothing', async () => {
     };
     late.push(...['a', 'b'].map((id, i) => add(id, i + 1)));
   });
-  const ended = { code: 'closed', message: expect.stringContaining('await each of its calls') };
+  const ended = { code: 'closed', message: expect.stringContaining('Await each of its calls') };
   await expect(transfer).rejects.toMatchObject(ended);
   for (const one of late) await expect(one).rejects.toMatchObject(ended);
   expect([await locks.cell('a').get(), await locks.cell('b').get()]).toEqual([
@@ -118,7 +118,7 @@ it('a change of a counter that has not been sent when its time ends is rejected'
   expect(await finish(Promise.all([add(100), add(20)]))).toEqual(['rejected', 'rejected']);
 });
 
-it('changes of one client to a counter do not conflict, also if each starts while others wait', async () => {
+it("one client's changes to a counter don't conflict, even if each starts while others wait", async () => {
   const { locks, link, finish } = await setUp();
   const reads = vi.spyOn(link, 'records');
   const addTenTimes = async (): Promise<void> => {

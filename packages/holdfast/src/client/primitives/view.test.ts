@@ -1,4 +1,4 @@
-/** How a view catches up, fails and ends. */
+/** Tests how a view catches up, fails, and closes. */
 import { expect, it } from 'vitest';
 import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
 import { failWith } from '../../testing/verdicts.ts';

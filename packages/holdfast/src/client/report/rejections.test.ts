@@ -1,4 +1,4 @@
-/** The records of refused writes are bounded in number and in time. */
+/** Tests that records of rejected writes are limited in number and eventually expire. */
 import { expect, it, vi } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
 

@@ -36,13 +36,17 @@ test('the newest moments are those that were the next ones before', () => {
 });
 
 test.each([
-  ['0 25 * * *', BERLIN, /"0 25 \* \* \*" is not a cron expression: Invalid value for hour: 25/],
-  ['every day', BERLIN, /is not a cron expression/],
-  [undefined as unknown as string, BERLIN, /expected a cron expression/],
-  ['0 12 * * ? *', BERLIN, /six fields begin with the second/],
-  ['2030-01-01T00:00:00', BERLIN, /is not a cron expression/],
-  ['0 0 30 2 *', BERLIN, /has no moment in the future/],
-  ['0 2 * * *', 'Europe/Berln', /there is no time zone "Europe\/Berln"/],
+  [
+    '0 25 * * *',
+    BERLIN,
+    /"0 25 \* \* \*" is not a valid cron expression: Invalid value for hour: 25/,
+  ],
+  ['every day', BERLIN, /is not a valid cron expression/],
+  [undefined as unknown as string, BERLIN, /Expected a cron expression/],
+  ['0 12 * * ? *', BERLIN, /six-field expression starts with the seconds/],
+  ['2030-01-01T00:00:00', BERLIN, /is not a valid cron expression/],
+  ['0 0 30 2 *', BERLIN, /doesn't match any time in the future/],
+  ['0 2 * * *', 'Europe/Berln', /Unknown time zone "Europe\/Berln"/],
 ])('%s in %s is refused', (cron, timeZone, message) => {
   expect(() => firstRunAfter({ cron, timeZone }, NOW_MS)).toThrow(message);
 });

@@ -23,7 +23,7 @@ test('two clients start each run of an interval once', async () => {
 test.each([
   [{ every: 5 }, {}, 'whole seconds'],
   [{ every: '0s' }, {}, 'whole seconds'],
-  [{ every: 'often' }, {}, 'with its unit'],
+  [{ every: 'often' }, {}, 'with a unit'],
   [{ every: '1d' }, { timeZone: 'Europe/Berlin' }, 'use a cron expression'],
 ])('%o with %o is refused', async (when, options, advice) => {
   await using locks = await connect('memory:');

@@ -358,7 +358,7 @@ test('a backend that rejects writes is reported once, and the schedule resumes a
 
 test.each([
   [{ timeout: 0 }, 'timeout'],
-  [{ retries: 1 }, 'no option "retries"'],
+  [{ retries: 1 }, 'Unknown option "retries"'],
   [{ timeZone: 'Mars/Olympus' }, 'Mars'],
   [{ cron: '61 * * * *' }, '61'],
 ])('%j is rejected', (options, text) => {
@@ -376,7 +376,7 @@ test('a client rejects a second schedule with the same name, until the first one
 test('a day that daylight saving time skips is reported', () => {
   const log = vi.spyOn(a.context, 'log');
   start(a, { cron: '*/15 2 * * *', timeZone: 'Europe/Berlin' });
-  expect(log).toHaveBeenCalledWith('warn', expect.stringContaining('does not run on'), {
+  expect(log).toHaveBeenCalledWith('warn', expect.stringContaining("won't run on"), {
     schedule: 's',
   });
 });

@@ -1,4 +1,4 @@
-/** Numbered batches: what travels together, and what a late copy does. */
+/** Tests which operations are batched together, and how delayed duplicates are handled. */
 import { expect, it, vi } from 'vitest';
 import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { LIMITS } from '../../backend/contract.ts';

@@ -39,7 +39,7 @@ it('a check that hangs once is repeated in time', async () => {
   expect(await locks.withLock('x', (grant) => pass(2 * TTL_MS).then(() => grant.held))).toBe(true);
 });
 
-it('a process that has lost its lock as unhealthy can write, but takes no lock until it is healthy', async () => {
+it("an unhealthy process that lost its lock can write, but can't acquire locks until it recovers", async () => {
   let isHealthy = false;
   const { locks, pass, finish } = await setUp({ health: { healthy: () => isHealthy } });
   await locks.acquire('x');

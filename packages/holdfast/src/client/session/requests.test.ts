@@ -12,6 +12,6 @@ test("a call that times out reports the backend's reason, even if its last reque
   await expect(requests.once(reject, 100, signal)).rejects.toThrow('still recovering');
   const slow = requests.once(() => new Promise(() => {}), 100, signal).catch((error) => error);
   clock.advance(100);
-  expect(await slow).toMatchObject({ message: 'no answer in time' });
+  expect(await slow).toMatchObject({ message: 'The request timed out.' });
   expect(requests.timeoutError(2_000).message).toContain('still recovering');
 });

@@ -1,4 +1,4 @@
-/** When sessions begin and end. */
+/** Tests when sessions are opened and closed. */
 
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';

@@ -21,7 +21,7 @@ describe('a shared timeout', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('ends calls without an answer after the time limit, with one deadline for each turn of the event loop', async () => {
+  it('times out pending calls, with one deadline for each turn of the event loop', async () => {
     const clock = new ManualClock();
     const timeout = new SharedTimeout(clock, 1_000);
     const ended: string[] = [];

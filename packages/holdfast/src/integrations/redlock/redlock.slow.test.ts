@@ -72,7 +72,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await redlock.acquire(['a', 'a'], LONG_MS);
     });
 
-    test('a call that waits for several resources keeps none, so nested locks go on', async () => {
+    test("a call that waits for several resources doesn't hold any, so nested locks can proceed", async () => {
       const redlock = create();
       const order = await redlock.acquire(['order'], LONG_MS);
       const both = redlock.acquire(['order', 'stock'], LONG_MS, WAIT);
@@ -330,7 +330,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await cache.command('CONFIG', 'SET', 'maxmemory', '100mb');
     await cache.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru');
     await expect(new Redlock([newClient(cache.port)]).acquire(['a'], LONG_MS)).rejects.toThrow(
-      'set the policy to noeviction',
+      'Set the policy to noeviction',
     );
   });
 
@@ -355,7 +355,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await redlock.acquire(['b'], LONG_MS, WAIT);
   }, 20_000);
 
-  test.sequential('an unreleased lock stays neither in the heap nor in a session of its own', async () => {
+  test.sequential("an unreleased lock doesn't stay on the heap or keep its own session", async () => {
     const redlock = new Redlock([newClient()]);
     const sessions = new Set<unknown>();
     const take = async (_: unknown, i: number) => {
@@ -401,7 +401,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(fields.filter((field) => /^[scq]/.test(field))).toEqual([]);
   });
 
-  test('a broken lock can be neither released nor extended, and its neighbour can', async () => {
+  test("a broken lock can't be released or extended, but its neighbor can", async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
@@ -415,7 +415,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toEqual([]);
   });
 
-  test('in a new epoch a release fails, but frees its lock and not the neighbour', async () => {
+  test('in a new epoch, a release fails but still frees its lock, and not its neighbor', async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
@@ -478,8 +478,10 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   });
 
   test('several servers and a mistyped option are refused', () => {
-    expect(() => new Redlock([newClient(), newClient()])).toThrow('independent Redis servers');
+    expect(() => new Redlock([newClient(), newClient()])).toThrow('Independent Redis servers');
     expect(() => new Redlock([])).toThrow('at least one redis client');
-    expect(() => new Redlock([newClient()], { changeover: true } as object)).toThrow('no option');
+    expect(() => new Redlock([newClient()], { changeover: true } as object)).toThrow(
+      'Unknown option',
+    );
   });
 });

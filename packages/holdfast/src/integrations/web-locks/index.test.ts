@@ -62,7 +62,7 @@ test('a query shows only the locks of its namespace', async () => {
   });
 });
 
-test('a query fails in time if the backend does not answer, also behind a request', async () => {
+test("a query times out if the backend doesn't respond, even behind a request", async () => {
   const { locks, link, finish } = await setUp();
   const { request, query } = webLocks(locks);
   link.inject(() => NEVER_ARRIVES);
@@ -71,7 +71,7 @@ test('a query fails in time if the backend does not answer, also behind a reques
   await expect(finish(query(), 10_000)).rejects.toMatchObject({ code: 'unavailable' });
 });
 
-test('a worker thread has a clientId of its own', async () => {
+test('a worker thread has its own clientId', async () => {
   const directory = temporaryDirectory();
   await using locks = await connect(directory);
   const work = `

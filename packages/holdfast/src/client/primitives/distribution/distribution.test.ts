@@ -1,4 +1,7 @@
-/** The times, limits and errors of a distribution, with default settings. The primitive suite has the cases for all backends. */
+/**
+ * Tests a distribution's timing, limits, and errors with default settings. The primitives suite has
+ * the cases that run on every backend.
+ */
 
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -43,7 +46,11 @@ function start(
 
 test.each([
   ['returns', () => {}, []],
-  ['throws', () => Promise.reject(new Error('no feed')), ['"s/a": the work failed: no feed']],
+  [
+    'throws',
+    () => Promise.reject(new Error('no feed')),
+    ['The callback for "s/a" failed: no feed'],
+  ],
 ])(
   'work that %s starts again after the restart delay, with a higher token',
   async (_, work, lines) => {
@@ -64,15 +71,15 @@ test('work starts only when its guards have fenced', async () => {
   };
   const { grants } = start(locks, { names: ['a'], guards: [{ fence }], restartDelay: '1s' });
   await pass(1);
-  expect([grants, logged]).toEqual([[], ['"s/a": cannot start: down']]);
+  expect([grants, logged]).toEqual([[], ['Can\'t start the callback for "s/a": down']]);
   isDown = false;
   await pass(1_250);
   expect(grants).toHaveLength(1);
 });
 
 test.each([
-  [undefined, [2, 0], /keeps its lock; set `stopTimeout`/],
-  ['3s', [1, 1], /has no lock/],
+  [undefined, [2, 0], /keeps its lock\. Set `stopTimeout`/],
+  ['3s', [1, 1], /no longer holds its lock/],
 ])(
   'work ignores its signal while it should move, with stopTimeout %s',
   async (stopTimeout, held, line) => {
@@ -121,7 +128,7 @@ test('a replica that keeps crashing takes only one share from the others', async
   expect(countHeld()).toBe(60);
 });
 
-test('a replica that cannot read the lists gets no share', async () => {
+test("a replica that can't read the lists isn't assigned any names", async () => {
   const { locks, other, link, pass } = await setUp();
   const healthy = start(other);
   link.inject(onMethod('followRecords', failWith('resource-exhausted')));
@@ -135,7 +142,7 @@ test('without a log, a failure of the work is a warning of the process', async (
   const { locks, pass } = await setUp({ log: undefined });
   start(locks, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
   await pass(1);
-  expect(warn).toHaveBeenCalledWith('"s/a": the work failed: no feed', 'HoldfastWarning');
+  expect(warn).toHaveBeenCalledWith('The callback for "s/a" failed: no feed', 'HoldfastWarning');
 });
 
 test('a replica joins again after an operator has broken its membership', async () => {
@@ -184,7 +191,7 @@ test.each(['before', 'after'])(
   },
 );
 
-test('lost answers and late copies of requests leave no former list in force', async () => {
+test('lost responses and delayed duplicates never leave an old list in effect', async () => {
   const { locks, other, link, pass } = await setUp();
   link.inject(sometimes(0.3, dropResponse()));
   link.inject(sometimes(0.5, repeatLate(TTL_MS)));
@@ -198,7 +205,7 @@ test('lost answers and late copies of requests leave no former list in force', a
   expect([first.countHeld(), second.countHeld()]).toEqual([1, 7]);
 });
 
-test('on a full store the work goes on, and new names start when there is room', async () => {
+test("callbacks keep running on a full store, and new names start once there's room", async () => {
   const { locks, tables, pass } = await setUp();
   const { distribution, grants, countHeld } = start(locks);
   await pass(1);
@@ -217,7 +224,7 @@ test('an equal list sends nothing, and an invalid one changes nothing', async ()
   await pass(1);
   const calls = link.calls();
   distribution.update(['b', 'a', 'b']);
-  expect(() => distribution.update(['a', ''])).toThrow(/not a name/);
+  expect(() => distribution.update(['a', ''])).toThrow(/not a valid name/);
   await pass(1);
   expect([link.calls(), countHeld()]).toEqual([calls, 2]);
 });

@@ -1,4 +1,7 @@
-/** Faults at each step of a call. The cases for all backends are in the suite of the primitives. */
+/**
+ * Injects faults at each step of an `ownedLocks` call. The primitives suite has the cases that run
+ * on every backend.
+ */
 import { expect, test } from 'vitest';
 import {
   beginEpoch,
@@ -33,7 +36,7 @@ async function atEachStep(verdict: Verdict, check: (scene: Scene) => Promise<voi
 }
 
 test.each([
-  ['a lost answer', dropResponse()],
+  ['a lost response', dropResponse()],
   ['a late request', arriveLate(60_000)],
   ['a late copy', repeatLate(60_000)],
 ])('%s at any step changes no result, and no later lock of the same owner', (_, verdict) =>
@@ -92,7 +95,7 @@ test('a lock of an earlier epoch cannot be renewed, but can be released', async 
   const { locks, backend, finish } = await setUp();
   await locks.ownedLocks.acquire('a', FIRST);
   await beginEpoch(backend);
-  const lost = { code: 'lock-lost', message: expect.stringContaining('release it') };
+  const lost = { code: 'lock-lost', message: expect.stringContaining('Release it') };
   await expect(finish(locks.ownedLocks.renew('a', FIRST))).rejects.toMatchObject(lost);
   await expect(
     finish(locks.ownedLocks.acquire('a', { ...FIRST, reentrant: true })),
