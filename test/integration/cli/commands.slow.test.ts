@@ -392,7 +392,7 @@ describe('holdfast guard', () => {
 test('a missing store is neither copied nor created', async () => {
   const missing = join(directory, 'lvie');
   const copied = await start('store', 'copy', missing, data()).done;
-  expect(copied).toMatchObject({ code: 69, out: expect.stringContaining('there is no store at') });
+  expect(copied).toMatchObject({ code: 69, out: expect.stringContaining('There is no store at') });
   expect((await start('store', 'adopt', missing, 'abc').done).code).toBe(69);
   expect((await start('store', 'restore', missing, join(directory, 'new')).done).code).toBe(64);
   expect(existsSync(missing)).toBe(false);

@@ -118,8 +118,8 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
 
 test.each([
   ['etcd://a?ca=ca.pem', 'Only etcds://'],
-  ['etcds://a?cacert=ca.pem', 'the parameters are ca, cert and key'],
-  ['etcds://a?cert=a.pem', 'give both cert and key'],
+  ['etcds://a?cacert=ca.pem', 'only the ca, cert, and key parameters'],
+  ['etcds://a?cert=a.pem', 'both cert and key are required'],
   ['etcds://a?ca=no-such.pem', "no such file or directory, open 'no-such.pem'"],
   ['etcds://a?ca=package.json', 'not in PEM format'],
 ])('%s is refused', async (url, text) => {

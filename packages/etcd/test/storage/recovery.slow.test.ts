@@ -478,7 +478,7 @@ test('a store whose journal was deleted stops', async () => {
     eventually(() => put(kv, 'more').then(() => false), 'an error'),
   ).rejects.toMatchObject({
     code: 'storage-failed',
-    message: expect.stringContaining('deleted, moved or replaced'),
+    message: expect.stringContaining('deleted, moved, or replaced'),
   });
   await kv.close().catch(() => {});
 });

@@ -123,13 +123,15 @@ describe('a directory that is no store', () => {
 
   test.each(['127.0.0.1:2379', 'db.internal:2379', '[::1]:2379', '~/locks'])(
     'is no directory at all: %s',
-    (url) => expect(() => pathOf(url)).toThrow(/write etcd:|write the whole path/),
+    (url) => expect(() => pathOf(url)).toThrow(/Use etcd:|Use the full path/),
   );
 
   test.each(['"postgres://app:secret@db/shop"', ' etcd://a:2379', "'./locks'", 'URL=etcd://a'])(
     'is a URL with something before it: %s',
     (url) =>
-      expect(() => pathOf(url)).toThrow(/^the URL of the backend begins with .*: remove it$/),
+      expect(() => pathOf(url)).toThrow(
+        /^The backend URL has .* before its scheme\. Remove the extra characters\.$/,
+      ),
   );
 
   test.each(['undefined', '$URL', 'port=5432 host=db', 'postgres//db'])(
@@ -142,7 +144,7 @@ describe('a directory that is no store', () => {
     await expect(openFileKv(path)).rejects.toMatchObject({ code: 'invalid-argument' });
     await expect(openFileKv(join(path, 'below'))).rejects.toMatchObject({
       code: 'storage-failed',
-      message: expect.stringContaining('a part of the path is a file'),
+      message: expect.stringContaining('part of the path is a file'),
     });
     expect(readFileSync(path, 'utf8')).toBe('mine');
   });
@@ -154,7 +156,7 @@ describe('a directory that is no store', () => {
 });
 
 describe('a store of a newer format', () => {
-  const newer = { code: 'unsupported', message: /format 2.*upgrade/ };
+  const newer = { code: 'unsupported', message: /format 2.*Upgrade/ };
 
   test('in its checkpoint', async () => {
     await makeStore();
@@ -181,7 +183,7 @@ describe('a file that is', () => {
 
   const damaged = { code: 'corrupt', message: /damaged.*restore a backup/ };
   const missing = { code: 'corrupt', message: /missing.*restore a backup/ };
-  const cutOff = { code: 'corrupt', message: /cut off.*restore a backup/ };
+  const cutOff = { code: 'corrupt', message: /truncated.*restore a backup/ };
 
   test('altered: the checkpoint', async () => {
     flip(newestCheckpoint(), 2_000);
@@ -220,7 +222,7 @@ describe('a file that is', () => {
     for (const name of readdirSync(path)) {
       if (name !== 'epoch') rmSync(join(path, name));
     }
-    await expectRejection({ code: 'corrupt', message: /restore a backup/ });
+    await expectRejection({ code: 'corrupt', message: /restore a backup/i });
   });
 
   test('missing: the progress file alone, which is made again', async () => {
@@ -296,7 +298,7 @@ describe('a file that is', () => {
     writeFileSync(join(path, 'epoch'), progress);
     await expectRejection({
       code: 'corrupt',
-      message: /older.*restore a backup.*no token is granted twice/s,
+      message: /older.*restore a backup.*no fencing token is issued twice/s,
     });
   });
 
@@ -319,7 +321,7 @@ test('a store beyond its quota of memory', async () => {
   const kv = await openFileKv(path, { quotaBytes: 0 });
   for (let i = 0; i < 36; i++) await put(kv, `large/${i}`, 2 ** 20);
   await kv.close();
-  const message = /holds \d+ MiB, and its quota is 1 MiB.*raise quotaBytes/;
+  const message = /holds \d+ MiB, which exceeds its memory quota of 1 MiB.*Raise quotaBytes/;
   await expectRejection({ code: 'no-space', message }, { quotaBytes: 2 ** 20 });
 });
 
@@ -376,7 +378,7 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     await makeStore();
     const before = contentOf(path);
     expect(openAs(UNPRIVILEGED_UID, UNPRIVILEGED_UID)).toEqual([
-      expect.stringMatching(/^storage-failed .*this user may not read or write it/),
+      expect.stringMatching(/^storage-failed .*this user doesn't have access/),
     ]);
     expect(contentOf(path)).toBe(before);
   });
@@ -386,7 +388,7 @@ describe.skipIf(process.getuid?.() !== 0)('a directory of another user', () => {
     chmodSync(path, 0o755);
     const before = contentOf(path);
     expect(openAs(UNPRIVILEGED_UID, UNPRIVILEGED_UID)).toEqual([
-      expect.stringMatching(/^storage-failed .*this user may not read or write it/),
+      expect.stringMatching(/^storage-failed .*this user doesn't have access/),
     ]);
     expect(contentOf(path)).toBe(before);
   });
@@ -468,7 +470,7 @@ test('a checkpoint of the former directory does not replace a store that was res
   await restored.close();
   const foreign = join(target, checkpointFile(checkpointsIn(path).at(-1)!));
   cpSync(newestCheckpoint(), foreign);
-  await expect(openFileKv(target, SIZES)).rejects.toThrow('do not belong together');
+  await expect(openFileKv(target, SIZES)).rejects.toThrow('some come from another copy');
   rmSync(foreign);
   await using again = await openFileKv(target, SIZES);
   expect((await again.range({ key: utf8('new') })).count).toBe(1);

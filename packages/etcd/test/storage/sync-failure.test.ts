@@ -55,8 +55,8 @@ test('all calls after a failed sync get the same advice', async () => {
   const put = () => kv.txn({ success: [{ type: 'put', key: utf8('k') }] });
   failSyncIn('syncOnMain');
   const message =
-    'a write to the disk failed (no space left on device). No acknowledged change is lost. ' +
-    'Check the disk; if calls still fail after that, open the store again';
+    'A write to the disk failed (no space left on device). No acknowledged changes were lost. ' +
+    'Check the disk, and reopen the store if calls keep failing.';
   await expect(put()).rejects.toMatchObject({ message, outcome: 'unknown' });
   await expect(put()).rejects.toMatchObject({ message, outcome: 'rejected' });
   await kv.close();
@@ -66,7 +66,8 @@ test('reads and writes of a former owner get the same error', async () => {
   const former = await openFileKv(directory, { role: 'shared' });
   const unresponsiveSocket = former.socket.name;
   const owner = await openFileKv(directory, { role: 'shared', unresponsiveSocket });
-  const message = 'another process has taken over this store; this process no longer writes to it';
+  const message =
+    'Another process has taken over this store, so this process can no longer write to it.';
   await expect(former.range({ key: utf8('k') })).rejects.toMatchObject({ message });
   const write = former.txn({ success: [{ type: 'put', key: utf8('k') }] });
   await expect(write).rejects.toMatchObject({ message, outcome: 'rejected' });

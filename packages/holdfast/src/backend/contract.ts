@@ -1,21 +1,26 @@
 /**
- * The contract of a backend. A backend keeps sessions, a queue of lock requests for each name, and small records.
- * `local/machine.ts` states the rules as code, and the conformance suite compares every backend with it.
+ * The contract that every lock backend implements. A backend stores sessions, a queue of lock
+ * requests for each lock name, and small key-value records. `local/machine.ts` is the reference
+ * implementation, and the conformance suite compares every backend with it.
  *
- * Requests and answers are JSON. Text is well-formed, has no NUL, and sorts by its UTF-8 bytes.
+ * Requests and responses are JSON. Strings are well-formed Unicode, never contain NUL, and sort by
+ * their UTF-8 bytes.
  *
- * Operations and reads are linearizable. A durable backend shows no change before that change is durable.
+ * Operations and reads are linearizable. A durable backend never exposes a change before that
+ * change is durable.
  *
- * Any request may be lost, repeated or late. The client repeats a request after an error for which `isTransient` holds.
- * The client aborts `signal` when it has given up on an answer.
+ * Any request may be lost, duplicated, or delayed. The client retries errors for which
+ * `isTransient` returns true, and aborts `signal` when it stops waiting for a response.
  *
- * A loss of data begins a new epoch. The sessions of older epochs get no more grants, and can only end. The names
- * that they hold stay taken until then, so that their holders still stop first. Every operation on such a hold answers
- * `not-held`, except `break`.
+ * When a backend loses data, such as in a restore, it starts a new epoch. Sessions from older
+ * epochs aren't granted any more locks and can only expire or be ended. Until then, their locks
+ * stay taken, so that each old holder stops before a new one starts. Every operation on such a lock
+ * returns `not-held`, except `break`.
  *
- * A backend that may have forgotten holders grants nothing for a while. A queue can then have waiters and no holder.
+ * If a backend may have lost track of some holders, it stops granting locks for a while. During
+ * that time, a queue can have waiters but no holder.
  *
- * A backend never keeps the process running by itself. The client does that while a call is open.
+ * A backend never keeps the process alive on its own. The client does that while a call is pending.
  */
 import { type ErrorCode, HoldfastError } from '../model/errors.ts';
 import type { SignedToken } from '../model/signed-token.ts';
@@ -26,65 +31,83 @@ export interface Backend extends AsyncDisposable {
   readonly properties: Properties;
 
   /**
-   * Opens a session. The backend chooses the id and never reuses it, so a late copy of the request only makes an empty
-   * session. A full store still opens sessions, so that an operator can free space. It may limit the number of empty
-   * sessions, and may allow them only `break` and deletes that expect a version. Errors: `no-space`.
+   * Opens a session. The backend chooses the ID and never reuses it, so a delayed duplicate of this
+   * request only creates an extra, empty session.
+   *
+   * A full store still opens sessions, because an operator needs one to free up space. It may
+   * restrict those sessions to `break` and to deletes that expect a version. It may also limit the
+   * number of empty sessions, and throw `no-space` beyond that limit.
    * @beta
    */
   open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession>;
 
   /**
-   * Restarts the TTL of a session. Any process may call it, and it must not wait behind batches. Errors:
-   * `session-lost`, which is final.
+   * Resets a session's TTL. Any process may call this, and it must never wait behind batches.
+   * Throws `session-lost` if the session is gone, which is permanent.
    * @beta
    */
   renew(session: SessionId, signal?: AbortSignal): Promise<void>;
 
   /**
-   * Ends a session with its lock requests and ephemeral records, as its expiry does. Any process may call it, also repeatedly.
+   * Ends a session as if it had expired, removing its lock requests and ephemeral records. Any
+   * process may call this, and it's safe to call more than once.
    * @beta
    */
   end(session: SessionId, signal?: AbortSignal): Promise<void>;
 
   /**
-   * Applies operations once, in order, and returns a result for each. An operation is atomic; the batch is not. The
-   * opener of the session repeats a batch unchanged until it is answered, and only then sends the next. A copy of the
-   * last batch gets the same results, perhaps with later notices.
+   * Applies a batch of operations once, in order, and returns a result for each. Each operation is
+   * atomic, but the batch as a whole isn't.
    *
-   * Errors: `session-lost` if the session has ended, and for a batch with any other number, which changes nothing.
-   * The outcome is `rejected` only if this call has applied nothing. An error that is not transient costs the client its
-   * session, so the fault of one operation is a result: `rejected`.
+   * The client that opened the session resends a batch unchanged until it gets a response, and only
+   * then sends the next batch. A duplicate of the last batch returns the same results, though
+   * possibly with newer notices.
+   *
+   * Throws `session-lost` if the session is gone. It also throws `session-lost`, without changing
+   * anything, if the batch number is neither the last number nor the next. An error's outcome may
+   * be `rejected` only if this call applied nothing.
+   *
+   * The client gives up its session after any error that isn't transient. If only one operation
+   * fails, return a `rejected` result for it instead of throwing.
    * @beta
    */
   apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]>;
 
   /**
-   * Streams the notices of a session's present lock requests to the client that opened it. The stream may omit notices that
-   * were in a result. Notices may repeat, and may overtake results. The stream throws if it may have missed a notice,
-   * and the client then opens it again.
+   * Streams notices about a session's current lock requests to the client that opened the session.
+   * The stream may omit notices that `apply` already returned. Notices may be duplicated, and may
+   * arrive before the corresponding result. If the stream may have missed a notice, it throws, and
+   * the client reopens it.
    *
-   * A backend that must poll does so only while a lock request waits. Otherwise it finds ended lock requests at the next renewal.
-   * Errors: `session-lost`.
+   * A backend that relies on polling only polls while a lock request is waiting. The rest of the
+   * time, it discovers ended lock requests at the next renewal.
+   *
+   * Throws `session-lost` if the session is gone.
    * @beta
    */
   notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]>;
 
-  /** Reads the queues that match the query and are not empty. Each queue is one snapshot. Reads need no session. @beta */
+  /**
+   * Reads the non-empty queues that match the query. Each queue is a consistent snapshot. Reads
+   * don't require a session.
+   * @beta
+   */
   queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>>;
 
-  /** Reads the records that match the query. Each page is one snapshot. @beta */
+  /** Reads the records that match the query. Each page is a consistent snapshot. @beta */
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>>;
 
   /**
-   * Streams the holders of a name, now and after changes. It also yields when a lock request begins to wait in a queue that had
-   * no waiters. The stream may skip and repeat states. All streams end when `signal` aborts.
+   * Yields a lock's current holders, and yields again whenever they change or the queue gets its
+   * first waiter. The stream may skip or repeat states. Like every stream, it finishes when
+   * `signal` aborts.
    * @beta
    */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly LockRequest[]>;
 
   /**
-   * Streams all records with a prefix, and then their changes. The stream throws if it cannot go on, and the client
-   * then opens it again.
+   * Yields all records under a prefix, and then streams changes to them. If the stream can't
+   * continue, it throws, and the client reopens it.
    * @beta
    */
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate>;
@@ -93,25 +116,29 @@ export interface Backend extends AsyncDisposable {
   status(signal?: AbortSignal): Promise<Status>;
 
   /**
-   * Begins a new epoch after a restore, a copy or an adoption. It does nothing unless the present epoch is `after`,
-   * so it is safe to repeat.
+   * Starts a new epoch after the store is restored, copied, or adopted. It's safe to retry, because
+   * it does nothing unless the current epoch is `request.after`.
    * @beta
    */
   beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status>;
 
-  /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `lock-lost`, `unsupported`. @beta */
+  /**
+   * Signs an exclusive holder's fencing token. Only Holdfast servers support this. Throws
+   * `lock-lost` if the lock is no longer held, or `unsupported` if the server can't sign tokens.
+   * @beta
+   */
   signToken?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken>;
 
   /**
-   * Tells in which PostgreSQL database the backend is. A guard of the same database can then take names with its
-   * transactions.
+   * Identifies the PostgreSQL database that the backend lives in. A guard on the same database can
+   * then use its transactions as locks.
    * @beta
    */
   locate?(): Promise<BackendLocation | undefined>;
 
   /**
-   * Closes the connections at once; the next request opens them again. A serverless client calls it when it has no
-   * session, request or stream.
+   * Closes the connections immediately, and lets the next request reopen them. A serverless client
+   * calls this when it has no open sessions, requests, or streams.
    * @beta
    */
   disconnect?(): void;
@@ -124,71 +151,75 @@ export interface Backend extends AsyncDisposable {
 export interface BackendLocation {
   readonly backendId: string;
   readonly schema: string;
-  /** The role of the backend's connections, quoted for SQL. */
+  /** The role that the backend connects as, quoted for SQL. */
   readonly role: string;
-  /** Identifies the database and the present run of its server. */
+  /** Identifies the database and its running server. The value changes when the server restarts. */
   readonly server: string;
 }
 
 /** @beta */
 export interface Properties {
-  /** The name of the backend in messages, such as `memory` or `postgres`. */
+  /** The backend's name as it appears in messages, such as `memory` or `postgres`. */
   readonly name: string;
   /**
-   * Whether primitives such as counters may keep their only copy of data in this backend. A backend that can lose
-   * acknowledged writes while clients go on running says false, unless the user has accepted that risk.
+   * Whether primitives such as counters may store their only copy of data in this backend. Set it
+   * to false if the backend can lose acknowledged writes while clients keep running, unless the
+   * user has accepted that risk.
    */
   readonly allowsPermanentRecords: boolean;
   /**
-   * Whether each lock request needs its own session, because the backend renews and loses lock requests one by one, as with Kubernetes
-   * Leases.
+   * Whether each lock request needs its own session. This applies to backends that renew and lose
+   * locks individually, such as Kubernetes Leases.
    */
   readonly hasSessionPerLockRequest?: boolean;
-  /** Whether queues show only their holders, as with Kubernetes Leases. */
+  /** Whether queues list only holders and omit waiters, as with Kubernetes Leases. */
   readonly hasHiddenWaiters?: boolean;
   /**
-   * Whether the backend passes the active trace on to its server. A client with a tracer then sends the requests of a call
-   * in the caller's async context, and not in that of `connect`.
+   * Whether the backend propagates the active trace to its server. If it does, a client with a
+   * tracer sends each request in the caller's async context, instead of the context that `connect`
+   * was called in.
    */
   readonly canSendTraces?: boolean;
   /**
-   * Returns how many of these operations the client may send at once, at least one. A backend sets it if a full batch
-   * may be too much.
+   * Returns how many of these operations the client may send in one batch, which must be at least
+   * one. Define it if a full-size batch could be too large for the backend.
    */
   readonly batchLength?: (operations: readonly Operation[]) => number;
-  /** A risk of this setup, with its remedy. `connect` logs it. */
+  /** Describes a risk in this setup and how to fix it. `connect` logs the warning. */
   readonly warning?: string;
-  /** With this code, a client that has no log emits `warning` as a process warning, once. */
+  /**
+   * If set, a client without a logger emits `warning` once, as a process warning with this code.
+   */
   readonly warningCode?: string;
 }
 
 /**
- * The sizes that every backend must accept, so that a program that works on one backend works on all. The client checks
- * them.
+ * The sizes that every backend must accept, so that programs are portable between backends. The
+ * client enforces these limits.
  * @beta
  */
 export const LIMITS = {
-  /** The number of names in one lock request. */
+  /** Maximum number of lock names in one lock request. */
   names: 32,
   /**
-   * The number of keys in one query. It also limits a write: its `expect` and `changes` count once each, and its
-   * `holds` twice.
+   * Maximum number of keys in one query, and of items in one write. In a write, each entry in
+   * `expect` or `changes` counts as one item, and each entry in `holds` counts as two.
    */
   items: 100,
-  /** The length of a name or a key, in UTF-8. */
+  /** Maximum length of a lock name or record key, in UTF-8 bytes. */
   keyBytes: 1_800,
-  /** The number of operations in one batch. */
+  /** Maximum number of operations in one batch. */
   operations: 256,
-  /** The length of all text in one batch, in UTF-8. */
+  /** Maximum combined length of all strings in one batch, in UTF-8 bytes. */
   batchBytes: 1_048_576,
 } as const;
 
-/** The backend chooses the id of a session. It has at most 64 characters. @beta */
+/** A session ID of up to 64 characters, chosen by the backend. @beta */
 export type SessionId = string;
-/** The client chooses the id of a lock request, and never reuses it within a session. @beta */
+/** A lock request's ID. The client chooses it and never reuses it within a session. @beta */
 export type LockRequestId = number;
 
-/** Tells people who holds a lock. */
+/** A human-readable description of who holds a lock. */
 export interface Identity {
   readonly holder: string;
   readonly host: string;
@@ -199,59 +230,71 @@ export interface Identity {
 export interface SessionRequest {
   readonly ttlMs: number;
   /**
-   * With `process`, the backend may end the session early, once the process that opened it and its child processes are
-   * dead. With `ttl`, the session lasts until its TTL has passed.
+   * With `process`, the backend may end the session early once the process that opened it and all
+   * its child processes are dead. With `ttl`, the session outlives the process until its TTL
+   * expires.
    */
   readonly life: 'process' | 'ttl';
   readonly by: Identity;
-  /** The prefix of all names and keys of the session. On etcd, the session's user may have no rights outside of it. */
+  /**
+   * The prefix shared by all lock names and keys that the session uses. On etcd, the session's user
+   * might not have any permissions outside this prefix.
+   */
   readonly namespace: string;
 }
 
 /** @beta */
 export interface Origin {
   /**
-   * The name of the backend's data. Guards remember it, and refuse tokens of other backends. Copies and backups keep
-   * the name. It is absent if the user may not read it.
+   * Identifies the backend's data, and is preserved in copies and backups. Guards store this ID and
+   * reject tokens from other backends. It's undefined if the user doesn't have permission to read
+   * it.
    */
   readonly backendId?: string | undefined;
-  /** The id of the present epoch, which changes after a loss of data. These ids have no order. */
+  /** The current epoch's ID, which changes after data loss. Epoch IDs aren't ordered. */
   readonly epoch: string;
 }
 
 /** @beta */
 export interface OpenedSession extends Origin {
   readonly id: SessionId;
-  /** The TTL that the backend has granted. It may be longer than the requested one. */
+  /** The TTL that the backend granted, which may be longer than requested. */
   readonly ttlMs: number;
 }
 
 /** @beta */
 export interface Status extends Origin {
-  /** An upper bound of all tokens and versions that the backend remembers, and of the `above` of each `beginEpoch`. */
+  /**
+   * An upper bound on every token and record version that the backend knows about, and on every
+   * `above` value passed to `beginEpoch`.
+   */
   readonly lastToken: Token;
 }
 
 /** @beta */
 export interface EpochRequest {
-  /** The epoch that the new one replaces. */
+  /** The epoch being replaced. */
   readonly after: string;
-  /** All later tokens are above this one, and above the backend's last token. */
+  /** All future tokens will be higher than both this value and the backend's last token. */
   readonly above: Token;
   /** Replaces the backend ID. */
   readonly backendId?: string | undefined;
 }
 
 /**
- * A name has one queue, in the order of tokens. The mode of a lock request says when it holds the name:
- * - An `exclusive` lock request holds it when all older lock requests are gone.
- * - A `shared` lock request holds it when all older lock requests are shared.
- * - A lock request with `permits` holds it when all older lock requests hold permits, and are fewer than its own `permits`.
- *   It then gets a free slot below that number.
+ * Determines when a lock request is granted. Each lock has one queue, ordered by token.
+ * - An `exclusive` request is granted once all older requests are gone.
+ * - A `shared` request is granted once all older requests still in the queue are shared.
+ * - A request with `permits` is granted once all older requests hold permits and there are fewer
+ *   than `permits` of them. It's assigned a free slot number below `permits`.
  */
 export type Mode = 'exclusive' | 'shared' | { readonly permits: number };
 
-/** Identifies a lock request that holds a name, from any process. The generation counts how often it was moved. @beta */
+/**
+ * Identifies a granted lock request in a way that any process can use. `generation` counts how many
+ * times the request has moved between sessions.
+ * @beta
+ */
 export interface Hold {
   readonly name: string;
   readonly token: Token;
@@ -261,7 +304,7 @@ export interface Hold {
 /** @beta */
 export interface Batch {
   readonly session: SessionId;
-  /** The batches of a session are numbered from 1, without gaps. */
+  /** The batch's sequence number within its session. Numbers start at 1 and have no gaps. */
   readonly number: number;
   readonly operations: readonly Operation[];
 }
@@ -269,55 +312,60 @@ export interface Batch {
 /** @beta */
 export type Operation =
   | RequestOperation
-  /** Releases a lock request, or ends its wait. The result is `done`, also for an unknown id and on a full store. */
+  /**
+   * Releases a lock or cancels a waiting request. The result is `done`, even if the ID is unknown
+   * or the store is full.
+   */
   | { readonly type: 'release'; readonly id: LockRequestId }
-  /** Replaces the value of a lock request that has one. The result is `done` or `not-held`. */
+  /** Updates a lock request's existing value. The result is `done` or `not-held`. */
   | { readonly type: 'proclaim'; readonly id: LockRequestId; readonly value: string }
   /**
-   * Moves a lock request with one name and no value to this session, and raises its generation by one. The former session sees
-   * the lock request as ended. The result is `done` or `not-held`.
+   * Moves a lock request to this session and increments its generation. The request must have one
+   * name and no value. The previous session sees it as `ended`. The result is `done` or `not-held`.
    */
   | { readonly type: 'move'; readonly id: LockRequestId; readonly hold: Hold }
   /**
-   * Removes a holder from one queue, even a holder of an older epoch. The holder gets the note, unless a full store
-   * drops it. The result is `done` or `not-held`.
+   * Forcibly removes a holder from one queue, even if the holder is from an older epoch. The holder
+   * receives `note`, although a full store may drop the note. The result is `done` or `not-held`.
    */
   | { readonly type: 'break'; readonly hold: Hold; readonly note: string }
   | WriteOperation;
 
 /**
- * Joins the queues of all names at once, with one token that is above all earlier tokens of these names. Two lock requests
- * thus have the same order in every queue, and cannot deadlock. Each queue grants on its own. The result is `requested`
- * or `busy`.
+ * Joins the queues for all of `names` atomically, with a single token that's higher than every
+ * earlier token for those names. Any two requests are therefore in the same order in every queue,
+ * so they can't deadlock. Each queue grants its lock independently. The result is `requested` or
+ * `busy`.
  * @beta
  */
 export interface RequestOperation {
   readonly type: 'request';
   readonly id: LockRequestId;
-  /** The names must be distinct. A lock request of several names is `exclusive`, and has no value. */
+  /** Distinct lock names. A request for several names must be `exclusive` and have no value. */
   readonly names: readonly string[];
   readonly mode: Mode;
-  /** If false, the lock request holds all its names at once, or joins no queue. */
+  /** If false, the request either acquires every lock immediately or doesn't join any queue. */
   readonly wait: boolean;
-  /** The value that a leader or a member of a group shows to other clients. */
+  /** A value that a leader or group member publishes to other clients. */
   readonly value?: string | undefined;
 }
 
 /**
- * Applies all changes or none. The result is `not-held` if one of `holds` has ended, otherwise `conflict` if a version
- * differs from `expect`, and otherwise `written`. A full store must allow a write that only deletes, and may allow one
- * that shortens records.
+ * Applies all changes atomically. The result is `not-held` if any lock in `holds` is no longer
+ * held. Otherwise, it's `conflict` if a version doesn't match `expect`, and `written` on success.
+ *
+ * A full store must accept writes that only delete records, and may accept writes that shrink them.
  * @beta
  */
 export interface WriteOperation {
   readonly type: 'write';
   /**
-   * The versions that records must have. The client has read them in the epoch of this session. Version 0 stands for
-   * a missing record.
+   * The version that each record must have, as the client read it during this session's epoch.
+   * Version 0 means that the record must not exist.
    */
   readonly expect: readonly { readonly key: string; readonly version: Token }[];
   readonly holds: readonly Hold[];
-  /** Each key occurs at most once among the changes. */
+  /** The changes to apply. Each key may appear only once. */
   readonly changes: readonly Change[];
 }
 
@@ -326,29 +374,36 @@ export interface Change {
   readonly key: string;
   /** `null` deletes the record. */
   readonly value: string | null;
-  /** The record ends with the session of this batch. */
+  /** Whether to delete the record when this batch's session ends. */
   readonly isEphemeral?: boolean | undefined;
 }
 
-/** Results contain no data of other sessions, so a backend can rebuild them after a lost answer. @beta */
+/**
+ * The result of one operation. Results never include data from other sessions, so a backend can
+ * reconstruct them if a response is lost.
+ * @beta
+ */
 export type Result =
-  /** The lock request waits for the names that have no notice. */
+  /** The request is still waiting for any name that isn't listed in `notices`. */
   | { readonly type: 'requested'; readonly token: Token; readonly notices: readonly Notice[] }
-  /** `version` is the new version of all records that the write has stored. It has no meaning if the write stored none. */
+  /** `version` is the new version of every record written. Ignore it if none were written. */
   | { readonly type: 'written'; readonly version: Token }
   | { readonly type: 'done' }
   /**
-   * After these results and after `rejected`, nothing has changed, and no late copy of the operation will change
-   * anything.
+   * These results, like `rejected`, guarantee that nothing changed and that a delayed duplicate of
+   * the operation won't change anything either.
    */
   | { readonly type: 'busy' | 'not-held' | 'conflict' }
-  /** The backend has refused this one operation, for example with `no-space` or `permission-denied`. */
+  /** The backend rejected just this operation, such as with `no-space` or `permission-denied`. */
   | { readonly type: 'rejected'; readonly code: ErrorCode; readonly message: string };
 
 /**
- * Tells a session that one of its lock requests holds a name, or has ended. For each name, a lock request goes from waiting to `held`
- * to `ended`, and never back. The backend remembers `ended` until the release. `held` extends no deadline, so the client
- * checks the deadline of its session before the work starts.
+ * Tells a session that one of its lock requests was granted or is no longer in the queue. For each
+ * name, a request moves from waiting to `held` to `ended`, and never backward. The backend retains
+ * the `ended` state until the request is released.
+ *
+ * A `held` notice doesn't extend any deadline, so the client checks its session's deadline before
+ * running the callback.
  * @beta
  */
 export type Notice = {
@@ -358,15 +413,18 @@ export type Notice = {
   | {
       readonly state: 'held';
       readonly slot?: number | undefined;
-      /** Replaces the token of the result. Kubernetes Leases need this, because their waiters have no token yet. */
+      /**
+       * Overrides the token in the result. Kubernetes Leases need this, because a waiter doesn't
+       * get its token until it's granted the lock.
+       */
       readonly token?: Token;
     }
   | { readonly state: 'ended'; readonly note?: string | undefined }
 );
 
 /**
- * A query lists distinct names or keys, and gets them in that order. Or it asks for a page of those with a prefix,
- * beginning behind `after`.
+ * Selects queues or records. An exact query lists distinct names or keys, and results come back in
+ * the same order. A prefix query returns one page of matches, starting after `after`.
  * @beta
  */
 export type Query = ExactQuery | PrefixQuery;
@@ -374,7 +432,7 @@ export type Query = ExactQuery | PrefixQuery;
 /** @beta */
 export interface ExactQuery {
   readonly exactly: readonly string[];
-  /** If false, a backend may leave out the waiters of the queues, which can be thousands. */
+  /** If false, the backend may omit waiters, since a queue can have thousands of them. */
   readonly needsWaiters?: boolean;
 }
 
@@ -382,7 +440,7 @@ export interface ExactQuery {
 export interface PrefixQuery {
   readonly prefix: string;
   readonly after?: string | undefined;
-  /** The largest number of items in the page. A shorter page need not be the last; see `hasMore`. */
+  /** Maximum number of items to return. A short page isn't always the last, so check `hasMore`. */
   readonly limit: number;
 }
 
@@ -397,18 +455,24 @@ export interface Page<T> {
 export interface StoredRecord {
   readonly key: string;
   readonly value: string;
-  /** The version rises each time the key is stored, also across deletes. A new epoch may raise it. */
+  /**
+   * Increases every time the key is written, even if it was deleted in between. Starting a new
+   * epoch may also increase it.
+   */
   readonly version: Token;
 }
 
 /**
- * The newest state of the records that have changed. Updates may skip states, but never split a write or go back within
- * an epoch.
+ * The latest state of the records that changed. Updates may skip intermediate states, but they
+ * never show only part of a write, and never go backward within an epoch.
  * @beta
  */
 export interface RecordUpdate {
   readonly epoch: string;
-  /** Whether `records` replaces all records that the reader has. That is so in the first update, and after any gap. */
+  /**
+   * Whether `records` is a full snapshot that replaces everything the reader has. This is true for
+   * the first update and after any gap in the stream.
+   */
   readonly isWhole: boolean;
   readonly records: readonly StoredRecord[];
   readonly deleted: readonly string[];
@@ -421,11 +485,14 @@ export interface Queue {
   readonly waiters: readonly LockRequest[];
 }
 
-/** A lock request as others see it. Lock requests of etcd's own clients have no identity and no times. */
+/**
+ * A lock request as other clients see it. Requests made by native etcd clients don't have an
+ * identity or timestamps.
+ */
 export interface LockRequest extends Partial<Identity> {
   /**
-   * The token is 0 for a transaction that holds the name on PostgreSQL. Only `queues` shows such a holder, and `break`
-   * ends it.
+   * The fencing token, or 0 if the holder is a PostgreSQL transaction acting as its own lock. Such
+   * holders appear only in `queues`, and `break` terminates them.
    */
   readonly token: Token;
   /** @beta */
@@ -436,22 +503,22 @@ export interface LockRequest extends Partial<Identity> {
   readonly slot?: number | undefined;
   readonly value?: string | undefined;
   /**
-   * When the lock request joined the queue, and when it began to hold the name, in milliseconds since 1970. Both are only for
-   * display.
+   * `sinceMs` is when the request joined the queue, and `heldSinceMs` is when it was granted. Both
+   * are Unix timestamps in milliseconds, meant for display only.
    */
   readonly sinceMs?: number | undefined;
   readonly heldSinceMs?: number | undefined;
   /**
-   * The time until the lock request's session expires. A backend must report it only for holders, in the answer to a query
-   * with `exactly`.
+   * Time remaining until the request's session expires. Backends are only required to report it for
+   * holders, and only in response to an exact query.
    */
   readonly ttlLeftMs?: number | undefined;
 }
 
-/** Receives the error of each failed attempt to reach a backend, if the attempt will be repeated. @beta */
+/** Called with the error whenever an attempt to reach a backend fails and will be retried. @beta */
 export type OnRetry = (error: HoldfastError) => void;
 
-/** Whether a request may succeed when it is sent again. @beta */
+/** Returns whether a request that failed with this error might succeed if retried. @beta */
 export function isTransient(error: unknown): boolean {
   if (!HoldfastError.is(error)) return false;
   const { code } = error;
@@ -460,5 +527,8 @@ export function isTransient(error: unknown): boolean {
 
 /** @beta */
 export function sessionEnded(session: SessionId): HoldfastError {
-  return new HoldfastError('session-lost', `the session ${session} has ended at the backend`);
+  return new HoldfastError(
+    'session-lost',
+    `Session ${session} is no longer active on the lock backend.`,
+  );
 }

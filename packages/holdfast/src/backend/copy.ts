@@ -1,8 +1,10 @@
 /**
- * Copies records and holders from one backend to another, whose tokens then go on above those of the first.
+ * Copies records and lock holders from one backend to another, and advances the target's tokens
+ * past the source's.
  *
- * A grant of the source is not valid at the target. But its lock stays taken there for the rest of its session, so a
- * cooldown lasts, and the holder stops before the next one starts. Waiters are not copied.
+ * A grant from the source isn't valid on the target. Its lock still stays taken on the target for
+ * the rest of the session's TTL, which preserves cooldowns and lets the old holder stop before a
+ * new one starts. Waiters aren't copied.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { REVISIONS_PER_MS } from '../model/new-epoch.ts';
@@ -21,9 +23,9 @@ import {
 import { readPages } from './pages.ts';
 
 export interface CopyOptions {
-  /** Allow a target that has data. Records with the same key are overwritten. */
+  /** Allow a target that already has data. Records with the same key are overwritten. */
   readonly intoNonEmpty?: boolean | undefined;
-  /** Allow a target that contains what an earlier copy of the same source has left there. */
+  /** Allow a target that contains data from an earlier attempt to copy the same source. */
   readonly resumes?: boolean | undefined;
   /** Let the target keep its own backend ID instead of taking the source's. */
   readonly keepsBackendId?: boolean | undefined;
@@ -34,7 +36,10 @@ export interface Copied {
   readonly holders: number;
 }
 
-/** Records that expire with their session, which a copy wouldn't do: rejected writes, summaries, farewells, and HTTP lock requests. */
+/**
+ * Matches records that expire with their session: rejected writes, summaries, farewells, and HTTP
+ * lock requests. They're skipped because the copies would never expire.
+ */
 const EPHEMERAL = /\.holdfast\/(rejected|summary|farewell|http)\//;
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
@@ -42,12 +47,18 @@ const SESSION: SessionRequest = {
   by: { holder: 'holdfast store copy', host: '', pid: 0 },
   namespace: '',
 };
-/** Long enough to make the lock request. */
+/** A copied session must live at least long enough to send its lock request. */
 const TTL_MS_MIN = 5_000;
-/** A directory lifts its tokens to the clock at each opening. This leaves an hour for the next attempt. */
+/**
+ * Added to the token that we suggest advancing to. A directory advances its tokens to match the
+ * clock every time it's opened, so this margin gives the user an hour to retry.
+ */
 const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
 
-/** After a failure the target may hold a part of the data. Errors: `conflict` if the source changes meanwhile. */
+/**
+ * Copies `from` into `to`. Throws `conflict` if the source changes during the copy. After any
+ * failure, the target may contain partial data.
+ */
 export async function copy(
   from: Backend,
   to: Backend,
@@ -57,16 +68,16 @@ export async function copy(
   const wanted = keepsBackendId ? { ...before, backendId: undefined } : before;
   if (!intoNonEmpty && !(await (resumes ? canResume(from, to, wanted) : isEmpty(to))))
     throw invalidArgument(
-      'the target has records or locks: copy into an empty one, or pass --into-non-empty',
+      'The target already has records or locks. Copy into an empty store, or pass --into-non-empty.',
     );
   await continueTokens(to, wanted);
   const records = await copyRecords(from, to);
   const holders = await copyHolders(from, to, resumes);
   if (await isUnchanged(from, before, records)) return { records, holders };
   const fix = resumes
-    ? 'stop its users and try again'
-    : 'stop its users, empty the target, and begin again';
-  throw new HoldfastError('conflict', `the source changed while it was copied: ${fix}`, {
+    ? 'Stop the processes that use it and try again.'
+    : 'Stop the processes that use it, empty the target, and start over.';
+  throw new HoldfastError('conflict', `The source changed during the copy. ${fix}`, {
     outcome: 'unknown',
   });
 }
@@ -77,7 +88,10 @@ async function isEmpty(backend: Backend): Promise<boolean> {
   return pages.every(({ items }) => items.length === 0);
 }
 
-/** Returns whether copying would neither end someone else's lock nor mix the source's records with someone else's. */
+/**
+ * Returns whether it's safe to resume, meaning that the copy won't revoke unrelated locks on the
+ * target or mix the source's records with unrelated ones.
+ */
 async function canResume(from: Backend, to: Backend, wanted: Status): Promise<boolean> {
   // Raising the target's tokens ends all of its sessions.
   if (!continues(await to.status(), wanted)) {
@@ -105,17 +119,18 @@ async function continueTokens(to: Backend, source: Status): Promise<void> {
   if (continues(target, source)) return;
   const request = { after: target.epoch, above: lastToken, backendId };
   const begun = await to.beginEpoch(request).catch(async (error) => {
-    // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
+    // A tenant can set the backend ID but can't advance tokens. That's fine if an administrator
+    // already advanced them before the copy.
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
     const present = await to.status();
     if (continues(present, source)) return present;
-    const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast store advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
+    const text = `This user doesn't have permission to advance the target's tokens or change its backend ID. As root, run "holdfast store advance --above ${lastToken + ADVICE_MARGIN}" on the target, then copy again as a user who can write all keys.`;
     throw new HoldfastError('permission-denied', text, { cause: error });
   });
   if (continues(begun, source)) return;
   throw new HoldfastError(
     'conflict',
-    'another process has raised the tokens of the target: try again',
+    "Another process advanced the target's tokens during the copy. Try again.",
   );
 }
 
@@ -138,10 +153,10 @@ async function copyRecords(from: Backend, to: Backend): Promise<number> {
 async function* lastingRecords(backend: Backend): AsyncGenerator<StoredRecord> {
   for await (const page of readPages((query) => backend.records(query), '')) {
     for (const record of page) {
-      // Other clients of etcd may have stored bytes that are no text.
+      // Other etcd clients may have stored binary values.
       if (backend.properties.name === 'etcd' && /[\0\ufffd]/.test(record.value)) {
         throw invalidArgument(
-          `the value of ${JSON.stringify(record.key)} is not text: it can be copied only to a server`,
+          `The value of ${JSON.stringify(record.key)} isn't valid text, so it can only be copied to an etcd-compatible server.`,
         );
       }
       if (!EPHEMERAL.test(record.key) && record.key !== SIGNER_KEY) yield record;
@@ -156,7 +171,7 @@ async function* toWrites(records: AsyncIterable<StoredRecord>): AsyncGenerator<C
     const size = Buffer.byteLength(key + value);
     if (size > LIMITS.batchBytes || Buffer.byteLength(key) > LIMITS.keyBytes) {
       throw invalidArgument(
-        `${JSON.stringify(key)} is too large for a record: it can be copied only to a server`,
+        `${JSON.stringify(key)} is too large for a record, so it can only be copied to an etcd-compatible server.`,
       );
     }
     if (changes.length === LIMITS.items || bytes + size > LIMITS.batchBytes) {
@@ -172,12 +187,12 @@ async function* toWrites(records: AsyncIterable<StoredRecord>): AsyncGenerator<C
 async function copyHolders(from: Backend, to: Backend, resumes: boolean): Promise<number> {
   let count = 0;
   for await (const page of readPages((query) => from.queues(query), '', LIMITS.items)) {
-    // Only this kind of query tells how long the sessions last.
+    // Only an exact query is guaranteed to report each session's remaining TTL.
     const query = { exactly: page.map(({ name }) => name) };
     const { items } = await from.queues(query);
     const earlier = resumes ? (await to.queues(query)).items : [];
     for (const { name, holders } of items) {
-      // A transaction that holds a name has no token, and no session to copy.
+      // Skip transaction locks, which have no token or session to copy.
       const lockRequests = holders.filter(({ token }) => token > 0);
       const copied = earlier.find((queue) => queue.name === name)?.holders ?? [];
       for (const holder of withoutCopies(lockRequests, copied)) await copyHolder(to, name, holder);
@@ -187,7 +202,11 @@ async function copyHolders(from: Backend, to: Backend, resumes: boolean): Promis
   return count;
 }
 
-/** A copied lock request gets a new token, so only its holder identifies it. One holder may have several permits. */
+/**
+ * Returns the lock requests that haven't been copied yet. Copies get new tokens, so they can only
+ * be matched by holder. Each copy matches just one request, because a holder may have several
+ * permits.
+ */
 function withoutCopies(
   lockRequests: readonly LockRequest[],
   copies: readonly LockRequest[],
@@ -229,13 +248,16 @@ async function apply(
   if (result?.type === 'rejected')
     throw new HoldfastError(result.code, result.message, { outcome: 'unknown' });
   if (result?.type === 'busy' && operation.type === 'request') {
-    throw new HoldfastError('conflict', `"${operation.names[0]}" is held in both stores`, {
+    throw new HoldfastError('conflict', `Lock "${operation.names[0]}" is held in both stores.`, {
       outcome: 'unknown',
     });
   }
 }
 
-/** Lock requests and puts draw tokens. Deletes may not, so the records are counted again. */
+/**
+ * Checks that the source didn't change during the copy. Lock requests and writes advance the last
+ * token, but deletes might not, so we also recount the records.
+ */
 async function isUnchanged(from: Backend, before: Status, records: number): Promise<boolean> {
   let count = 0;
   for await (const _ of lastingRecords(from)) count++;

@@ -1,4 +1,4 @@
-/** The options that `connect` takes with `etcd://`. The backend itself is in the package `@holdfast/etcd`. */
+/** Options for `connect` with an `etcd://` URL. The backend itself is in `@holdfast/etcd`. */
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
 import type { Random } from '../base/random.ts';
@@ -10,34 +10,38 @@ export interface EtcdOptions {
   readonly clock?: Clock | undefined;
   /** @internal */
   readonly random?: Random | undefined;
-  /** Aborts the opening of the backend. @beta */
+  /** Cancels opening the backend. @beta */
   readonly signal?: AbortSignal | undefined;
-  /** CA, client certificate and key. If set, all connections use TLS. @beta */
+  /** The CA, client certificate, and key. If set, all connections use TLS. @beta */
   readonly tls?: TlsOptions | undefined;
   /** @beta */
   readonly user?: string | undefined;
   /** @beta */
   readonly password?: string | undefined;
-  /** How long one member may take to answer before the next one is tried. @beta @default 2,000 */
+  /** How long to wait for one cluster member before trying the next. @beta @default 2,000 */
   readonly attemptTimeout?: Duration | undefined;
-  /** The time limit of a whole call. @beta @default 8,000 */
+  /** The timeout for an entire call, across all attempts. @beta @default 8,000 */
   readonly callTimeout?: Duration | undefined;
-  /** Adds the context of the active span to requests. A batch gets the context of its first request. @internal */
+  /**
+   * Attaches the active span's context to requests. A batch uses its first request's context.
+   * @internal
+   */
   readonly tracer?: Tracer | undefined;
   /**
-   * Called if the release of the cluster has known faults, and when its space will soon be used up.
+   * Called if the cluster runs an etcd version with known bugs, or is about to run out of space.
    * @beta
    * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
    */
   readonly onWarning?: ((message: string) => void) | undefined;
   /**
-   * Limit in bytes for undelivered events of all watches together. Above it, watches with slow readers pause.
+   * Maximum total size of undelivered events across all watches, in bytes. Above this limit,
+   * watches with slow readers are paused.
    * @beta
    * @default 32 MiB
    */
   readonly watchBytesMax?: number | undefined;
-  /** The limit of the server for operations in a transaction. @beta @default 128 */
+  /** The server's limit on operations per transaction. @beta @default 128 */
   readonly operationsMax?: number | undefined;
-  /** The limit of the server for the size of a request. @beta @default 1.5 MiB */
+  /** The server's limit on request size, in bytes. @beta @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
 }

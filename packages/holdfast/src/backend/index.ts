@@ -1,4 +1,7 @@
-/** `holdfast/backend`: the contract of a backend, and helpers to implement it. `backendSuite` of `holdfast/testing/suites` checks it. */
+/**
+ * `holdfast/backend`: the lock backend contract, plus helpers for implementing your own. Test your
+ * implementation with `backendSuite` from `holdfast/testing/suites`.
+ */
 export { systemClock, systemRandom } from '../base/node/system.ts';
 export type { Random } from '../base/random.ts';
 export { compareText } from '../base/text.ts';

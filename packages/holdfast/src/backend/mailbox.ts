@@ -1,8 +1,8 @@
-/** Collects what happens while the reader of a stream is busy. */
+/** Buffers a stream's events while its reader is busy. */
 import { onAbort } from '../base/abort.ts';
 import { HoldfastError } from '../model/errors.ts';
 
-/** A reader that is this far behind starts again. */
+/** If a reader falls this far behind, its stream fails and it has to start over. */
 const ITEMS_MAX = 100_000;
 
 /** @beta */
@@ -11,7 +11,7 @@ export class Mailbox<T> {
   #failure: HoldfastError | undefined;
   #wake = (): void => {};
 
-  /** What `take` would throw. */
+  /** The error that `take` would throw, if any. */
   get failure(): HoldfastError | undefined {
     return this.#failure;
   }
@@ -20,11 +20,14 @@ export class Mailbox<T> {
     return this.#items.size === 0;
   }
 
-  /** An item that is waiting already is not added again. */
+  /** Adds an item, unless it's already buffered. */
   add(item: T): void {
     if (this.#failure) return;
     if (this.#items.add(item).size <= ITEMS_MAX) this.#wake();
-    else this.fail(new HoldfastError('resource-exhausted', 'the reader is too far behind'));
+    else
+      this.fail(
+        new HoldfastError('resource-exhausted', "The stream's reader fell too far behind."),
+      );
   }
 
   fail(error: HoldfastError): void {
@@ -33,7 +36,7 @@ export class Mailbox<T> {
     this.#wake();
   }
 
-  /** Returns the items that are waiting, and forgets them. */
+  /** Removes and returns all buffered items. */
   take(): T[] {
     if (this.#failure) throw this.#failure;
     const items = [...this.#items];
@@ -41,7 +44,10 @@ export class Mailbox<T> {
     return items;
   }
 
-  /** Waits until there is something to take. Returns false if `signal` has aborted. For one reader. */
+  /**
+   * Waits until there's something to take. Returns false if `signal` aborted. Only one reader may
+   * wait at a time.
+   */
   async wait(signal: AbortSignal): Promise<boolean> {
     if (this.#items.size === 0 && !this.#failure && !signal.aborted) {
       const woken = new Promise<void>((resolve) => {

@@ -1,4 +1,7 @@
-/** The backend of `memory:`, for tests and simulations. Its tokens count from 1, and its data ends with the process. */
+/**
+ * The `memory:` backend, for tests and simulations. Tokens start at 1, and all data is lost when
+ * the process exits.
+ */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { toHex } from '../base/bytes.ts';
@@ -19,14 +22,18 @@ export interface MemoryOptions {
 }
 
 export const URL_OPTIONS: OptionNames<MemoryOptions> = { clock: true, random: true };
-/** A loop of calls must let timers run, or its session would never be renewed. */
+/** Yield to the event loop this often. Otherwise, a tight loop of calls would starve renewals. */
 const COMMITS_PER_TURN = 256;
 
-/** Outside a test runner, `memory:` may be a mistake in the settings, which guards must refuse like any second backend. */
+/**
+ * Opens a test backend under a test runner, and a regular one otherwise. Outside of tests,
+ * `memory:` may be a misconfiguration, so guards must reject its tokens as they would for any
+ * second backend.
+ */
 export async function open(_url: string, options?: MemoryOptions): Promise<Backend> {
   const { NODE_ENV, JEST_WORKER_ID, VITEST, NODE_TEST_CONTEXT } = process.env;
   const isTest = NODE_ENV === 'test' || JEST_WORKER_ID || VITEST || NODE_TEST_CONTEXT;
-  // The package jest-worker also sets its variable in programs that are not tests.
+  // Also check `NODE_ENV`, because jest-worker sets `JEST_WORKER_ID` outside of tests too.
   return isTest && NODE_ENV !== 'production'
     ? openTestBackend(options)
     : openMemoryBackend(options);
@@ -40,7 +47,7 @@ export function openTestBackend(options?: MemoryOptions): Backend {
   return backend;
 }
 
-/** Guards treat this backend like a durable one, which the tests of guards need. */
+/** Opens an in-memory backend that guards treat as durable, which the guards' own tests rely on. */
 export function openMemoryBackend(options?: MemoryOptions): Backend {
   return openOnTables(new MemoryTables(), options);
 }
@@ -63,10 +70,10 @@ export function openOnTables(
   });
 }
 
-/** Keeps only the records. The machine has everything else in memory already. */
+/** Stores only records, because the state machine already keeps everything else in memory. */
 export class MemoryTables implements Tables, LocalStore {
   isFull = false;
-  /** In the order of their keys. */
+  /** Sorted by key. */
   readonly #records: RecordRow[] = [];
   #commits = 0;
 
@@ -103,7 +110,7 @@ export class MemoryTables implements Tables, LocalStore {
     if (this.getRecord(key)) this.#records.splice(this.#indexOf(key), 1);
   }
 
-  /** The index of the first record whose key is not below `key`. */
+  /** Returns the index of the first record whose key is greater than or equal to `key`. */
   #indexOf(key: string): number {
     let [low, high] = [0, this.#records.length];
     while (low < high) {

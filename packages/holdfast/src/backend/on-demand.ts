@@ -1,13 +1,15 @@
-/** A backend that is opened at its first use. After a failure, the next use tries again. */
+/** A backend that opens lazily on first use. If opening fails, the next call tries again. */
 import { captureContexts } from '../base/node/async-context.ts';
 import { backendClosed } from '../model/errors.ts';
 import type { Backend, Properties } from './contract.ts';
 
 export class OnDemandBackend implements Backend {
-  /** Those that were expected, until the backend is open. */
+  /** Holds the expected properties until the backend opens and reports its real ones. */
   properties: Properties;
   readonly #open: () => Promise<Backend>;
-  /** The connections and timers of the backend must not keep the async context of its first use. */
+  /**
+   * Keeps the backend's connections and timers from inheriting the first caller's async context.
+   */
   readonly #inOwnContext = captureContexts();
   #opening: Promise<Backend> | undefined;
   #opened: Backend | undefined;

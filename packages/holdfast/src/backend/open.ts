@@ -1,4 +1,4 @@
-/** Opens the backend that a URL names. Only the module of that backend is loaded. */
+/** Opens the backend for a URL, loading only that backend's module. */
 import { withoutCredentials } from '../base/url.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
@@ -41,8 +41,9 @@ const BACKENDS: Readonly<Record<string, () => Promise<unknown>>> = {
 };
 
 /**
- * Opens the backend of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
- * `postgres://…`, `redis://…`. A pool of `pg` or a client of Redis stands for its server.
+ * Opens the backend for a URL such as `file:./path` (or just `./path`), `memory:`,
+ * `etcd://a:2379,b:2379`, `postgres://…`, or `redis://…`. You can also pass a `pg` pool or a Redis
+ * client to use the server it connects to.
  */
 export async function openBackend(
   target: BackendTarget,
@@ -54,37 +55,41 @@ export async function openBackend(
   const backend = BACKENDS[scheme];
   if (scheme === 'kubernetes') {
     throw invalidArgument(
-      'Kubernetes is not a backend: use connectKubernetes of "holdfast/kubernetes", holdfast lead or holdfast run',
+      'Kubernetes URLs aren\'t supported here. Use connectKubernetes from "holdfast/kubernetes", or the "holdfast lead" or "holdfast run" command.',
     );
   }
   if (/^https:.*\.upstash\.io\b/i.test(url))
     throw invalidArgument(
-      'this is the REST URL of Upstash: pass the rediss:// URL of the database',
+      "This is an Upstash REST URL, which Holdfast can't use. Pass the database's rediss:// URL instead.",
     );
   if (!backend) {
     const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
     const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;
-    const advice = serverUrl ? `; for a server write ${serverUrl}` : '';
+    const advice = serverUrl
+      ? ` To connect to an etcd-compatible server, use ${serverUrl} instead.`
+      : '';
     throw invalidArgument(
-      `no backend for ${JSON.stringify(withoutCredentials(url))}; supported URL schemes: ${Object.keys(BACKENDS).join(', ')}${advice}`,
+      `No lock backend supports the URL ${JSON.stringify(withoutCredentials(url))}. Supported URL schemes: ${Object.keys(BACKENDS).join(', ')}.${advice}`,
     );
   }
   const { open, URL_OPTIONS } = (await backend()) as BackendModule;
-  // `connect` gives its tracer and a signal to every backend.
+  // `connect` passes its tracer and a signal to every backend, so always allow those options.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
   return await open(isPool(target) || isRedisClient(target) ? target : url, options, onRetry);
 }
 
-/** The scheme of a path is `file`. Errors: `invalid-argument`. */
+/**
+ * Returns the URL scheme, or `file` for a path. Throws `invalid-argument` for an invalid target.
+ */
 export function schemeOf(target: BackendTarget): string {
   // A single letter is a Windows drive.
   return /^([a-z][a-z0-9+.-]+):/i.exec(urlOf(target))?.[1]?.toLowerCase() ?? 'file';
 }
 
-/** Names the target in messages. Errors: `invalid-argument`. */
+/** Describes the target for use in messages. Throws `invalid-argument` for an invalid target. */
 export function describeTarget(target: BackendTarget): string {
-  if (isRedisClient(target)) return 'the Redis of the client';
-  return isPool(target) ? 'the database of the pool' : withoutCredentials(urlOf(target));
+  if (isRedisClient(target)) return "the client's Redis server";
+  return isPool(target) ? "the pool's database" : withoutCredentials(urlOf(target));
 }
 
 function isPool(target: BackendTarget): target is PgPool {
@@ -103,6 +108,6 @@ function urlOf(target: BackendTarget): string {
   const url = (target as URL)?.href ?? target;
   if (typeof url === 'string' && url !== '') return url;
   throw invalidArgument(
-    `connect: expected a URL, a path, a Pool of "pg", a client of Redis or a backend, got ${url === '' ? '""' : url}; is a setting missing?`,
+    `connect expected a URL, a path, a "pg" Pool, a Redis client, or a backend, but got ${url === '' ? '""' : url}. Check for a missing setting or environment variable.`,
   );
 }

@@ -1,7 +1,11 @@
-/** Reads all pages of a query. Together they are not one snapshot. */
+/** Pagination for prefix queries. */
 import type { Page, PrefixQuery, Queue, StoredRecord } from './contract.ts';
 
-/** Yields no empty page. @beta */
+/**
+ * Yields every non-empty page of results under a prefix. Pages are read separately, so they don't
+ * form a consistent snapshot.
+ * @beta
+ */
 export async function* readPages<T extends Queue | StoredRecord>(
   read: (query: PrefixQuery) => Promise<Page<T>>,
   prefix: string,

@@ -1,22 +1,26 @@
 /**
  * A slab allocator for short byte arrays, such as keys and records.
  *
- * A `Uint8Array` with its own buffer is expensive to create and to collect. Up to 64 bytes, that cost arises only when
- * a view of the array is taken. So short arrays are pieces of a slab. Each piece is handed out once. A slab stays in
- * memory as long as any of its pieces.
+ * A `Uint8Array` with its own buffer is expensive to allocate and collect. (Arrays of up to 64
+ * bytes only pay that cost once you create a view of them.) We avoid it by carving short arrays out
+ * of a shared slab. Pieces are never reused, and a slab stays in memory as long as any of its
+ * pieces does.
  *
- * A piece shares its `buffer` with others. Pass on the array, never `array.buffer`, and transfer neither.
+ * Because pieces share a `buffer`, always pass the array instead of `array.buffer`, and never
+ * transfer either one to another thread.
  */
 
-/** Small, because a client can arrange that each piece that the server keeps for it lies in another slab. */
+/**
+ * Slabs are small, because a hostile client could make each piece we retain pin a separate slab.
+ */
 const SLAB_BYTES = 2_048;
-/** Larger arrays get memory of their own, because a slab would hold too few of them. */
+/** Larger arrays get their own buffer, because too few would fit in a slab. */
 const PIECE_BYTES_MAX = 512;
 
 let slab = new ArrayBuffer(SLAB_BYTES);
 let used = 0;
 
-/** A new array, all zero. */
+/** Returns a new zero-filled array. */
 export function allocate(length: number): Uint8Array {
   if (length > PIECE_BYTES_MAX) return new Uint8Array(length);
   if (used + length > SLAB_BYTES) {
@@ -45,6 +49,9 @@ export function writeBytes(target: Uint8Array, at: number, source: Uint8Array): 
   return at + length;
 }
 
-/** Up to these lengths a loop is faster than native calls. `copyBytes` would need two calls: `subarray` and `set`. */
+/**
+ * Up to these lengths, a loop is faster than native calls. The threshold is higher for `copyBytes`,
+ * which would need two calls (`subarray` and `set`).
+ */
 const WRITTEN_IN_LOOP_MAX = 16;
 const COPIED_IN_LOOP_MAX = 64;

@@ -10,7 +10,7 @@ function pauseMs(attempt: number, chance: number, maxMs?: number): number | unde
   return clock.nextAlarmAt();
 }
 
-test('the pause doubles up to its limit, and jitter takes away at most half', () => {
+test('the backoff doubles up to its limit, and jitter takes away at most half', () => {
   expect([0, 1, 6, 7, 5_000].map((attempt) => pauseMs(attempt, 1))).toEqual([
     10, 20, 640, 1_000, 1_000,
   ]);

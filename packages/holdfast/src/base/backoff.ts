@@ -1,4 +1,4 @@
-/** The pause before a retry. */
+/** Backoff between retries. */
 import { type Clock, sleep } from './clock.ts';
 import type { Random } from './random.ts';
 
@@ -6,7 +6,8 @@ const MS_MIN = 10;
 const MS_MAX = 1_000;
 
 /**
- * Exponential backoff with jitter, so that clients do not retry at the same moment. `attempt` counts from 0.
+ * Sleeps with exponential backoff, adding jitter so that clients don't all retry at once. `attempt`
+ * starts at 0.
  */
 export function backoff(
   { clock, random }: { readonly clock: Clock; readonly random: Random },

@@ -1,6 +1,7 @@
 /**
- * base64url (RFC 4648, section 5) without padding. Decoding is strict: each value has exactly one text. So a
- * text that is compared or signed cannot be altered and still decode to the same value.
+ * Unpadded base64url (RFC 4648, section 5). Decoding is strict, so each value has exactly one valid
+ * encoding. That way, nobody can alter a signed or compared string and have it decode to the same
+ * value.
  */
 import { type Bytes, binaryString, decodeBase64 } from './bytes.ts';
 
@@ -9,7 +10,7 @@ export function toBase64url(bytes: Bytes): string {
   return text.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
 }
 
-/** Returns `undefined` for any text that `toBase64url` does not write. */
+/** Returns `undefined` for any string that `toBase64url` couldn't have produced. */
 export function fromBase64url(text: string): Bytes | undefined {
   const bytes = decodeBase64(text);
   return bytes && toBase64url(bytes) === text ? bytes : undefined;

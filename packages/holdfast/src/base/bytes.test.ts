@@ -130,7 +130,7 @@ describe('decodeBase64', () => {
     fc.assert(fc.property(texts, agrees), { numRuns: 5_000 });
   });
 
-  test('takes no longer for the alphabet of URLs', () => {
+  test('decodes base64url as fast as base64', () => {
     const msOf = (pair: string): number => {
       const value = pair.repeat(2_000_000);
       return measureCpuMs(() => decodeBase64(value));

@@ -1,4 +1,4 @@
-/** Byte strings: comparison, concatenation, text, and the fixed-width numbers in stored records. */
+/** Byte array helpers: comparison, concatenation, string conversion, and fixed-width integers. */
 import { allocate, copyBytes } from './allocate.ts';
 
 export type Bytes = Uint8Array;
@@ -6,10 +6,10 @@ export type Bytes = Uint8Array;
 export const EMPTY: Bytes = new Uint8Array(0);
 
 const encoder = new TextEncoder();
-/** By default it would drop U+FEFF at the start, so that two keys could have the same text. */
+/** Preserve a leading U+FEFF. Otherwise, two different keys could decode to the same string. */
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
-/** Short text is encoded here and then copied: `encode` costs several times as much. */
+/** Short strings are encoded here and then copied, which is several times faster than `encode`. */
 const scratch = new Uint8Array(768);
 
 export function utf8(text: string): Bytes {
@@ -31,13 +31,13 @@ interface NodeBuffer {
   ): { toString(encoding: 'latin1'): string };
 }
 
-/** The native functions of Node.js. Browsers have none. */
+/** Node's native helpers, which aren't available in browsers. */
 const native = (globalThis as { readonly Buffer?: NodeBuffer }).Buffer;
 const compareNatively = native?.compare;
-/** Most keys differ within this length, where a loop is faster. */
+/** Most keys differ within this many bytes, and a loop beats a native call at that length. */
 const LOOP_BYTES_MAX = 64;
 
-/** Compares unsigned bytes in lexicographic order: a prefix comes before longer strings. */
+/** Compares unsigned bytes lexicographically, so a prefix sorts before anything that extends it. */
 export function compareBytes(a: Bytes, b: Bytes): number {
   const shorter = Math.min(a.length, b.length);
   const looped = compareNatively ? Math.min(shorter, LOOP_BYTES_MAX) : shorter;
@@ -65,8 +65,8 @@ export function concatBytes(...parts: readonly Bytes[]): Bytes {
 }
 
 /**
- * A string with one character for each byte, for use as a key of a `Map`. It compares as the bytes do. It is
- * not text.
+ * Returns a string with one character per byte, for use as a `Map` key. It sorts in the same order
+ * as the bytes, but isn't readable text.
  */
 export function binaryString(bytes: Bytes): string {
   if (bytes.length <= LOOP_BYTES_MAX) return fromCodes(bytes);
@@ -78,7 +78,7 @@ export function binaryString(bytes: Bytes): string {
   return out;
 }
 
-/** JavaScript engines limit the number of arguments of a call. */
+/** Long arrays are converted in pieces, because JavaScript engines limit argument counts. */
 const BINARY_PIECE = 4_096;
 
 function fromCodes(bytes: Bytes): string {
@@ -91,15 +91,16 @@ export function fromBinaryString(binary: string): Bytes {
   return bytes;
 }
 
-/** The value of each character in base64 and base64url, and -1 for all other characters. */
+/** Maps each base64 and base64url character to its value, and any other character to -1. */
 const BASE64_VALUES = Int8Array.from({ length: 128 }, (_, code) => {
   const character = String.fromCharCode(code).replace('-', '+').replace('_', '/');
   return 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/'.indexOf(character);
 });
 
 /**
- * Accepts base64 and base64url, with or without padding. Returns `undefined` for anything else. `atob` is not used: it
- * knows only base64, and converting a few megabytes of base64url takes a second.
+ * Decodes base64 or base64url, with or without padding, and returns `undefined` for anything else.
+ * We avoid `atob` because it only accepts base64, and converting a few megabytes from base64url
+ * first takes a second.
  */
 export function decodeBase64(value: string): Bytes | undefined {
   let { length } = value;
@@ -110,7 +111,7 @@ export function decodeBase64(value: string): Bytes | undefined {
     const sextet = BASE64_VALUES[value.charCodeAt(i)] ?? -1;
     if (sextet < 0) return undefined;
     bits = (bits << 6) | sextet;
-    // Each character but the first of four completes a byte.
+    // In each group of four characters, all but the first complete a byte.
     if (i % 4 > 0) bytes[at++] = bits >> (6 - 2 * (i % 4));
   }
   return bytes;
@@ -122,7 +123,7 @@ export function toHex(bytes: Bytes): string {
   return out;
 }
 
-/** Writes an integer below 2^48 as six big-endian bytes, which sort as the numbers do. */
+/** Writes an integer below 2^48 as six big-endian bytes, so byte order matches numeric order. */
 export function putUint48(target: Bytes, offset: number, value: number): void {
   const high = Math.floor(value / 2 ** 32);
   target[offset] = high >>> 8;
@@ -155,10 +156,10 @@ export function getUint32(source: Bytes, offset: number): number {
   );
 }
 
-/** The same eight bytes as one `bigint` and as two halves, which saves the slow arithmetic of `bigint`. */
+/** Two views of the same eight bytes, which let us avoid slow `bigint` arithmetic. */
 const whole = new BigInt64Array(1);
 const halves = new Uint32Array(whole.buffer);
-/** Index of the lower half; it depends on the byte order of the machine. */
+/** The index of the low half, which depends on the machine's endianness. */
 const LOW = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1 ? 0 : 1;
 
 /** Writes a signed 64-bit integer as eight big-endian bytes. */

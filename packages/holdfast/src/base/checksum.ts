@@ -1,6 +1,6 @@
 /**
- * CRC-32C (Castagnoli), eight bytes at a time ("slicing by 8"). The journal and the checkpoints of a store
- * use the faster CRC-32 of `node:zlib` instead.
+ * CRC-32C (Castagnoli), computed eight bytes at a time ("slicing by 8"). The store's journal and
+ * checkpoints use the faster CRC-32 from `node:zlib` instead.
  */
 import type { Bytes } from './bytes.ts';
 
@@ -16,7 +16,7 @@ for (let i = 256; i < 8 * 256; i++) {
   TABLES[i] = TABLES[shorter & 0xff]! ^ (shorter >>> 8);
 }
 
-/** Continues from `crc`, the checksum of the bytes before. */
+/** Computes the checksum. To continue an earlier checksum, pass it as `crc`. */
 export function crc32c(bytes: Bytes, crc = 0): number {
   let state = ~crc;
   let i = 0;

@@ -1,28 +1,29 @@
 /**
- * The clock that code gets as an argument, and a manual one for tests. The machine's clock is in `node/system.ts`.
+ * The injectable `Clock` interface, and a manual clock for tests. The system clock is in
+ * `node/system.ts`.
  *
- * All deadlines use `now`, which never goes back and includes the time that the machine was suspended. `wall`
- * is for display.
+ * All deadlines use `now`, which is monotonic and includes time that the machine spent suspended.
+ * `wall` is for display.
  */
 import { type LinkedAbort, linkAbort, onAbort } from './abort.ts';
 
 export interface Clock {
-  /** Milliseconds since an arbitrary start. Never goes back; includes machine sleep. */
+  /** Returns monotonic milliseconds since an arbitrary point, including system sleep. */
   now(): number;
-  /** Milliseconds since 1970 on the wall clock. It may jump, so nothing depends on it alone. */
+  /** Returns the Unix time in milliseconds. It can jump, so never rely on it alone. */
   wall(): number;
-  /** Milliseconds since the machine started, including sleep. Comparable between processes of one machine. */
+  /** Returns milliseconds since boot, including sleep. Comparable across processes on a machine. */
   uptime(): number;
-  /** Differs after each start of the machine. Empty if the system does not tell. */
+  /** Returns an ID that changes on every reboot, or an empty string if the system has none. */
   bootId?(): string;
   /**
-   * Calls `wake` once, when `now() >= atMs`. Returns a function that cancels the call. With `background` the
-   * timer does not keep the process alive.
+   * Calls `wake` once when `now() >= atMs`, and returns a function that cancels the timer. If
+   * `background` is true, the timer doesn't keep the process alive.
    */
   wakeAt(atMs: number, wake: () => void, background?: boolean): () => void;
 }
 
-/** Wraps a clock so that its timers do not keep the process running. */
+/** Wraps a clock so that its timers don't keep the process alive. */
 export function inBackground(clock: Clock): Clock {
   return {
     now: () => clock.now(),
@@ -33,7 +34,9 @@ export function inBackground(clock: Clock): Clock {
   };
 }
 
-/** Resolves when the clock reaches `atMs`; rejects with the signal's reason when aborted first. */
+/**
+ * Resolves when the clock reaches `atMs`, or rejects with the signal's reason if it aborts first.
+ */
 export function waitUntil(clock: Clock, atMs: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted) {
@@ -53,12 +56,12 @@ export function waitUntil(clock: Clock, atMs: number, signal?: AbortSignal): Pro
   });
 }
 
-/** Resolves after `ms` of the clock's time. */
+/** Resolves after `ms` milliseconds on the given clock. */
 export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
   return waitUntil(clock, clock.now() + ms, signal);
 }
 
-/** Like `linkAbort`, and also aborts after `ms`, with the reason `late`. */
+/** Like `linkAbort`, but also aborts after `ms`, using `late` as the reason. */
 export function abortAfter(
   clock: Clock,
   ms: number,
@@ -77,7 +80,7 @@ export function abortAfter(
   };
 }
 
-/** A timer that fires this much too late shows that the event loop was blocked, or that the process was paused. */
+/** If a timer fires this late, the event loop was blocked or the process was paused. */
 const LATE_MS = 250;
 
 /**
@@ -97,7 +100,7 @@ export function setResponseTimeout(
   return () => cancel();
 }
 
-/** Settles like `promise`, or resolves to `undefined` after `ms`. The work continues. */
+/** Settles like `promise`, or resolves to `undefined` after `ms` without canceling anything. */
 export function waitAtMost<T>(
   clock: Clock,
   ms: number,
@@ -122,8 +125,9 @@ interface Alarm {
 }
 
 /**
- * A clock for tests that moves only when it is advanced. Alarms fire in order of time, then of registration.
- * While an alarm fires, `now()` is the time it was set for, as with a real timer that is never late.
+ * A test clock that only moves when you advance it. Timers fire in time order, with ties broken by
+ * the order they were set in. Inside a timer's callback, `now()` returns the time it was scheduled
+ * for, as if the timer were perfectly punctual.
  */
 export class ManualClock implements Clock {
   #nowMs: number;
@@ -158,17 +162,17 @@ export class ManualClock implements Clock {
     return () => this.#alarms.delete(alarm);
   }
 
-  /** The time of the next alarm, or `undefined` if none is set. @internal */
+  /** Returns when the next timer is due, or `undefined` if there isn't one. @internal */
   nextAlarmAt(): number | undefined {
     return this.#next()?.atMs;
   }
 
-  /** The number of alarms that are set. Tests check with it that no timer is left behind. @internal */
+  /** The number of pending timers, which tests use to check for leaks. @internal */
   get pending(): number {
     return this.#alarms.size;
   }
 
-  /** Moves time forward by `ms` and fires the alarms that are due. Callbacks run synchronously. */
+  /** Moves time forward by `ms`, and synchronously fires any timers that come due. */
   advance(ms: number): void {
     this.advanceTo(this.#nowMs + ms);
   }
@@ -184,15 +188,15 @@ export class ManualClock implements Clock {
   }
 
   /**
-   * Moves time forward without firing alarms, as if the process had been stopped and continued: all its timers are
-   * late. They fire at the next `advance`.
+   * Moves time forward without firing timers, as if the process had been paused and resumed. The
+   * overdue timers fire on the next `advance`.
    * @internal
    */
   skip(ms: number): void {
     this.#nowMs += ms;
   }
 
-  /** Sets the wall clock, as an operator or NTP would. No deadline may change. @internal */
+  /** Sets the wall clock, as an operator or NTP would. This must not affect deadlines. @internal */
   setWall(wallMs: number): void {
     this.#wallOffsetMs = wallMs - this.#nowMs;
   }
@@ -220,54 +224,55 @@ interface Clocks {
   wallMs(): number;
 }
 
-/** The readings from which `sleepAwareClock` is made. `node/system.ts` supplies those of the machine. */
+/** The inputs to `sleepAwareClock`. `node/system.ts` supplies the real ones. */
 export interface TimeSources extends Clocks {
   setTimer(delayMs: number, fire: () => void, background: boolean): () => void;
 }
 
-/** How often the uptime is read. It costs a system call or a file access. */
+/** How often to read the uptime, which costs a system call or a file read. */
 const UPTIME_EVERY_MS = 1_000;
-/** If the wall clock moves against the monotonic clock by more than this, the machine may have slept. */
+/** If the wall and monotonic clocks diverge by more than this, the machine may have slept. */
 const WALL_NOISE_MS = 20;
-/** Longer waits are split into several timers, so that a sleep of the machine is noticed in between. */
+/** Longer waits are split into several timers, so that we notice system sleep along the way. */
 const TIMER_MS_MAX = 60_000;
 
 interface Reading {
   readonly monotonicMs: number;
   readonly uptimeMs: number;
   readonly wallMs: number;
-  /** The time that the machine has slept since the first reading. */
+  /** How long the machine has slept since the first reading. */
   readonly sleptMs: number;
 }
 
 /**
- * Reads all clocks, and adds the time that the machine has slept since the reading `before`. On Linux the
- * monotonic clock stops during a suspension and the uptime does not. An uptime that runs ahead counts as sleep
- * only if the wall clock moved, too: a container may read the uptime of its host at one time and its own at
- * another, which must not end a lease. How far the wall clock moved does not matter, because it is often
- * corrected after a sleep.
+ * Reads all the clocks, and adds any time that the machine slept since the `before` reading.
  *
- * The watchdog's thread runs the source text of this function. So it must not refer to anything outside itself. It must
- * not contain another function either, because a bundler could wrap that in a helper.
+ * On Linux, the monotonic clock stops during sleep but the uptime keeps counting. We only treat a
+ * jump in uptime as sleep if the wall clock jumped too, because a container may switch between
+ * reporting its host's uptime and its own, and that must not expire a lease. The size of the wall
+ * clock's jump doesn't matter, since the wall clock is often corrected after waking.
+ *
+ * The watchdog thread evaluates this function's source code, so it must not reference anything
+ * outside itself. It also can't contain nested functions, which a bundler might wrap in a helper.
  */
 export function readClocks(clocks: Clocks, before?: Reading): Reading {
   for (;;) {
     const wallMs = clocks.wallMs();
     const monotonicMs = clocks.monotonicMs();
     const uptimeMs = clocks.uptimeMs();
-    // The process was stopped or the machine slept between two of the readings.
+    // Retry if the process was paused or the machine slept partway through these readings.
     if (Math.abs(clocks.wallMs() - wallMs) > 10) continue;
     if (!before) return { monotonicMs, uptimeMs, wallMs, sleptMs: 0 };
     const ranMs = monotonicMs - before.monotonicMs;
     const aheadMs = uptimeMs - before.uptimeMs - ranMs;
     const hasWallMoved = Math.abs(wallMs - before.wallMs - ranMs) > 20;
-    // Smaller differences come from the resolution of the uptime.
+    // Ignore small differences, which come from the uptime's coarse resolution.
     const hasSlept = hasWallMoved && aheadMs > 50;
     return { monotonicMs, uptimeMs, wallMs, sleptMs: before.sleptMs + (hasSlept ? aheadMs : 0) };
   }
 }
 
-/** A clock that includes the time the machine sleeps. */
+/** Creates a clock that keeps counting during system sleep. */
 export function sleepAwareClock(sources: TimeSources): Clock {
   const first = readClocks(sources);
   let last = first;

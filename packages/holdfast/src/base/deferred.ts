@@ -1,4 +1,4 @@
-/** A promise that other code settles. `Promise.withResolvers` is missing on Node 20. */
+/** A stand-in for `Promise.withResolvers`, which isn't available on Node 20. */
 export interface Deferred<T> {
   readonly promise: Promise<T>;
   resolve(value: T): void;

@@ -1,18 +1,19 @@
 /**
- * Random numbers that code gets as an argument, so that tests and simulations are repeatable (xoshiro128**,
- * seeded by splitmix32). Not for secrets: use `systemRandom` in `node/system.ts`.
+ * An injectable random number generator that makes tests and simulations reproducible. It uses
+ * xoshiro128**, seeded by splitmix32. For secrets, use `systemRandom` from `node/system.ts`
+ * instead.
  */
 /** @beta */
 export interface Random {
-  /** A number in [0, 1). */
+  /** Returns a number in [0, 1). */
   next(): number;
-  /** An integer in [from, below). */
+  /** Returns an integer in [from, below). */
   integer(from: number, below: number): number;
-  /** True with the given probability. */
+  /** Returns true with the given probability. */
   chance(probability: number): boolean;
   pick<T>(items: readonly T[]): T;
   bytes(length: number): Uint8Array;
-  /** An independent generator, so that the draws of one consumer do not change those of another. */
+  /** Returns an independent generator, so one consumer's draws don't affect another's. */
   fork(): Random;
 }
 
@@ -44,7 +45,7 @@ function xoshiro(s0: number, s1: number, s2: number, s3: number): () => number {
   };
 }
 
-/** Makes a `Random` from a source of 32-bit numbers. */
+/** Builds a `Random` from a source of 32-bit integers. */
 export function fromUint32(uint32: () => number): Random {
   const next = (): number => uint32() / 2 ** 32;
   const integer = (from: number, below: number): number =>

@@ -1,10 +1,10 @@
-/** Reads the body of a request or a response with limits on its time and its length. */
+/** Reads a request or response body with cancellation and a size limit. */
 import { abortable } from './abort.ts';
 import type { Bytes } from './bytes.ts';
 
 /**
- * Returns `undefined` if the body is longer than `bytesMax`. Passing `signal` to `fetch` is not enough: Node.js links
- * it weakly, so after a garbage collection it may no longer abort the read.
+ * Returns the body, or `undefined` if it exceeds `bytesMax`. Passing `signal` to `fetch` isn't
+ * enough, because Node.js only holds it weakly, so it may stop working after garbage collection.
  */
 export async function readBody(
   { body }: Request | Response,
@@ -26,7 +26,9 @@ export async function readBody(
   }
 }
 
-/** The result has a `buffer` of its own, because it may go to the user. A shared pool may contain secrets. */
+/**
+ * Allocates a dedicated buffer, because users may see the result and a pool may contain secrets.
+ */
 function joined(parts: readonly Bytes[], length: number): Bytes {
   const whole = new Uint8Array(length);
   let at = 0;

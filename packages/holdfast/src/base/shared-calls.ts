@@ -1,4 +1,4 @@
-/** Lets concurrent callers share one call, which is aborted when the last of them has given up. */
+/** Lets concurrent callers share one call, which is aborted once they've all given up. */
 import { abortable } from './abort.ts';
 
 interface Call<T> {

@@ -1,9 +1,9 @@
-/** Writes the commands that the console and the command suggest. */
+/** Shell quoting for the commands that the console and CLI suggest. */
 import { toHex, utf8 } from './bytes.ts';
 
 /**
- * Quotes a word for a shell if it needs quotes. Control characters are written as `\x03`, because a
- * terminal would execute them when the command is pasted.
+ * Quotes a shell argument if necessary. Control characters are written as escapes such as `\x03`,
+ * because a terminal would act on them when the command is pasted.
  */
 export function quoteForShell(word: string): string {
   if (/^[\w@%+=:,./-]+$/.test(word)) return word;

@@ -1,6 +1,10 @@
-/** Text as backends store it. */
+/** Helpers for comparing, parsing, and escaping the strings that backends store. */
 
-/** Compares by UTF-8 bytes. The operator `<` compares UTF-16 units, which sorts emoji before U+FFFD. @beta */
+/**
+ * Compares strings by their UTF-8 bytes. This differs from the `<` operator, which compares UTF-16
+ * code units and sorts emoji before U+FFFD.
+ * @beta
+ */
 export function compareText(a: string, b: string): number {
   const length = Math.min(a.length, b.length);
   for (let at = 0; at < length; at++) {
@@ -9,7 +13,7 @@ export function compareText(a: string, b: string): number {
   return a.length - b.length;
 }
 
-/** Returns `undefined` for anything but a JSON object, such as a value of another program. */
+/** Parses a JSON object. Returns `undefined` for anything else, such as another program's data. */
 export function parseObject(json: string): Readonly<Record<string, unknown>> | undefined {
   try {
     return json.startsWith('{') ? JSON.parse(json) : undefined;
@@ -18,7 +22,10 @@ export function parseObject(json: string): Readonly<Record<string, unknown>> | u
   }
 }
 
-/** A few fields and nothing nested. Other JSON from a stranger can take far more memory and time than its length suggests. */
+/**
+ * Returns whether the value is an object with only a few fields and no nesting. Untrusted JSON with
+ * any other shape can use far more memory and time than its length suggests.
+ */
 export function isFlatObject(value: unknown): value is object {
   const fields = typeof value === 'object' && value !== null && Object.values(value);
   return (
@@ -28,7 +35,10 @@ export function isFlatObject(value: unknown): value is object {
   );
 }
 
-/** Escapes the characters that could control a terminal or reorder a line. JSON on one line keeps its meaning. */
+/**
+ * Escapes characters that could control a terminal or reorder a line. Single-line JSON stays valid
+ * and parses to the same value.
+ */
 export function escapeControls(text: string): string {
   return text.replace(
     /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu,

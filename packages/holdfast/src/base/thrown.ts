@@ -36,7 +36,7 @@ export function listCauses(error: unknown): unknown[] {
   return chain;
 }
 
-/** Like `instanceof`, which throws for a revoked proxy. */
+/** Like `instanceof`, but doesn't throw on a revoked proxy. */
 export function isInstance<T>(
   value: unknown,
   type: abstract new (...args: never) => T,

@@ -1,8 +1,8 @@
 /**
- * The tracing interface of this package. Without a tracer, tracing costs nothing. Methods of tracers and spans must not
- * throw, because the traced work would fail.
+ * Holdfast's tracing interface. Tracing costs nothing unless you supply a tracer. Tracer and span
+ * methods must not throw, because that would fail the operation being traced.
  *
- * The interface is small and our own, so that no other file depends on a tracing library.
+ * We define a small interface here so that the core doesn't depend on a tracing library.
  * `holdfast/opentelemetry` implements it with the OpenTelemetry API.
  */
 /** @beta */
@@ -19,7 +19,7 @@ export interface Span {
   end(): void;
 }
 
-/** Reads a header of a request by its lower-case name. @beta */
+/** Reads a request header by its lowercase name. @beta */
 export type ReadField = (name: string) => string | undefined;
 
 /** @beta */
@@ -27,15 +27,15 @@ export interface SpanOptions {
   /** @default internal */
   readonly kind?: 'internal' | 'server';
   readonly attributes?: Attributes;
-  /** The headers of an incoming request, which may carry the trace context of the caller. */
+  /** An incoming request's headers, which may carry the caller's trace context. */
   readonly from?: ReadField;
 }
 
 export interface Tracer {
-  /** Starts a span. Its parent is the one named in `from`, or else the active span. @beta */
+  /** Starts a span. Its parent comes from `options.from`, or defaults to the active span. @beta */
   start(name: string, options?: SpanOptions): Span;
-  /** Runs `callback`, including its asynchronous parts, with this span as the active one. @beta */
+  /** Runs `callback` with this span active, including across `await`. @beta */
   within<T>(span: Span, callback: () => T): T;
-  /** Headers for an outgoing request that carry the trace context of the active span. @beta */
+  /** Returns headers that propagate the active span's context to an outgoing request. @beta */
   fields(): readonly (readonly [string, string])[];
 }

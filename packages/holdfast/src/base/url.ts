@@ -1,13 +1,17 @@
 /** Helpers for URLs. */
 
-/** For messages. Also drops the query, which may contain a password. Works on text that is not a valid URL. */
+/**
+ * Strips credentials from a URL so it's safe to show in messages. It also drops the query, which
+ * may contain a password, and it works on invalid URLs too.
+ */
 export function withoutCredentials(url: string): string {
-  // A "?" before an "@" is either in the login's password, or starts a query with the "@" in its password. We can't tell which.
+  // If a "?" comes before an "@", the password could be in either the login or the query. We can't
+  // tell which, so hide everything after the scheme.
   if (/^[^?]*\?.*@/s.test(url)) return `${/^[\w+.-]+:\/\//.exec(url) ?? ''}…`;
   return url.replace(/^[^/]*@|(\/\/).*@/, '$1').replace(/\?.*/, '');
 }
 
-/** `decodeURIComponent`, except that malformed text is returned unchanged. */
+/** Like `decodeURIComponent`, but returns malformed input unchanged. */
 export function decodeComponent(part: string): string {
   try {
     return decodeURIComponent(part);

@@ -1,13 +1,13 @@
 /**
- * The backup format: a whole store as a stream of bytes. It is the same for all embedded stores.
+ * The backup format, which serializes an entire store as a byte stream. All embedded stores use it.
  *
  *   head    magic, format, checksum
- *   record  length of key, length of value, key, value, checksum      (any number)
- *   tail    a mark, number of records, checksum; zeros up to a multiple of 512 bytes
+ *   record  key length, value length, key, value, checksum (repeated)
+ *   tail    marker, record count, checksum, zero padding to a multiple of 512 bytes
  *
- * Each checksum continues the one before, so damaged, missing, repeated and reordered records are noticed. A
- * stream without its tail is rejected as truncated. After the tail a digest of 32 bytes may follow, which the
- * tools of etcd append to saved snapshots.
+ * Checksums are chained, so they detect corrupt, missing, duplicated, and reordered records. A
+ * stream without a tail is rejected as truncated. The tail may be followed by the 32-byte digest
+ * that etcd's tools append to saved snapshots.
  */
 import {
   type Bytes,
@@ -31,8 +31,8 @@ const PADDED_TO = 512;
 const DIGEST_BYTES = 32;
 const CHUNK_BYTES = 32 * 1024;
 /**
- * A larger record counts as damaged. The parser buffers only bytes that have arrived, so a wrong length field cannot
- * make it allocate.
+ * Larger records are treated as corrupt. The parser only buffers bytes that it has received, so a
+ * bad length field can't trigger a large allocation.
  */
 const RECORD_BYTES_MAX = 2 ** 31;
 
@@ -66,7 +66,7 @@ export function* encodeBackup(entries: Iterable<BackupEntry>): Generator<Bytes> 
   yield* cut(concatBytes(...waiting, encodeTail(count, crc), padding));
 }
 
-/** Yields the entries with `start <= key < end`. The table must not change meanwhile. */
+/** Yields the entries with `start <= key < end`. The table must not change during iteration. */
 export function* readEntries(
   table: TableReader,
   start: Bytes,
@@ -96,8 +96,8 @@ function* cut(bytes: Bytes): Generator<Bytes> {
 }
 
 /**
- * Decodes a backup and yields its entries in groups. The backup is known to be complete only when the generator
- * returns. Until then the caller must be able to discard the entries.
+ * Decodes a backup and yields its entries in groups. The backup isn't known to be complete until
+ * the generator returns, so the caller must be prepared to discard everything until then.
  */
 export async function* readBackup(
   source: AsyncIterable<Bytes> | Iterable<Bytes>,
@@ -137,7 +137,7 @@ function encodeTail(count: number, crc: number): Bytes {
 }
 
 class Parser {
-  /** Bytes that are not decoded yet. They are joined when there are `#wanted` of them. */
+  /** Bytes waiting to be decoded. They're concatenated once `#wanted` bytes have arrived. */
   #pieces: Bytes[] = [];
   #gathered = 0;
   #wanted = 0;
@@ -146,7 +146,7 @@ class Parser {
   #crc = 0;
   #count = 0;
   #read = 0;
-  /** Bytes that may still follow the tail; `undefined` until the tail has been read. */
+  /** How many more bytes may follow the tail, or `undefined` until the tail is read. */
   #trailing: { zeros: number; digest: number } | undefined;
 
   push(chunk: Bytes): BackupEntry[] {
@@ -182,7 +182,10 @@ class Parser {
 
   finish(): void {
     if (!this.#trailing || this.#trailing.zeros > 0) {
-      throw new HoldfastError('corrupt', 'the backup is incomplete; use a complete one');
+      throw new HoldfastError(
+        'corrupt',
+        'The backup is incomplete. Copy it again, or use a different backup.',
+      );
     }
   }
 
@@ -190,16 +193,19 @@ class Parser {
     const known = Math.min(this.#rest.length, MAGIC.length);
     for (let i = 0; i < known; i++) {
       if (this.#rest[i] !== MAGIC[i]) {
-        throw new HoldfastError('invalid-argument', 'this is not a Holdfast backup');
+        throw new HoldfastError('invalid-argument', 'This is not a Holdfast backup.');
       }
     }
     if (this.#rest.length < HEAD_BYTES) return false;
     const head = this.#rest.subarray(0, HEAD_BYTES);
     const sum = crc32c(head.subarray(0, HEAD_BYTES - 4));
-    if (getUint32(head, HEAD_BYTES - 4) !== sum) throw damaged('its head');
+    if (getUint32(head, HEAD_BYTES - 4) !== sum) throw damaged('invalid header');
     const format = getUint32(head, MAGIC.length);
     if (format > FORMAT) {
-      throw new HoldfastError('unsupported', `the backup has format ${format}; upgrade to read it`);
+      throw new HoldfastError(
+        'unsupported',
+        `The backup uses format ${format}, which this version can't read. Upgrade Holdfast.`,
+      );
     }
     this.#hasHead = true;
     this.#crc = crc32c(head);
@@ -235,7 +241,7 @@ class Parser {
     if (rest.length < TAIL_BYTES) return false;
     const sum = crc32c(rest.subarray(0, 10), this.#crc);
     if (getUint32(rest, 10) !== sum || getUint48(rest, 4) !== this.#count)
-      throw damaged('its tail');
+      throw damaged('invalid footer');
     const after = rest.subarray(TAIL_BYTES);
     this.#trailing = { zeros: paddingAfter(this.#read - after.length), digest: DIGEST_BYTES };
     this.#rest = new Uint8Array(0);
@@ -247,9 +253,9 @@ class Parser {
     const left = this.#trailing!;
     for (const byte of bytes) {
       if (left.zeros > 0) {
-        if (byte !== 0) throw damaged('its padding');
+        if (byte !== 0) throw damaged('invalid padding');
         left.zeros--;
-      } else if (left.digest-- === 0) throw damaged('there are bytes after its end');
+      } else if (left.digest-- === 0) throw damaged('extra bytes at the end');
     }
   }
 }
@@ -257,14 +263,14 @@ class Parser {
 function damaged(where: string): HoldfastError {
   return new HoldfastError(
     'corrupt',
-    `the backup is damaged (${where}); nothing was restored from it`,
+    `The backup is damaged (${where}), so nothing was restored from it.`,
   );
 }
 
 export function backupTooSlow(): HoldfastError {
   return new HoldfastError(
     'resource-exhausted',
-    'the backup was read so slowly that the changes since its beginning filled the memory: write it to a ' +
-      'faster place, or raise the quota',
+    'The backup was read too slowly, and changes made in the meantime used up the memory quota. ' +
+      'Write the backup to a faster destination, or raise the quota.',
   );
 }

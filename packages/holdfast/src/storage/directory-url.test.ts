@@ -13,18 +13,18 @@ test.each([
 });
 
 test.each([
-  ['', 'write file:./path'],
-  ['file:', 'write file:./path'],
-  ['//host/locks', 'write file:./path'],
-  ['file://host/locks', 'names no directory'],
-  ['file:///var/locks?a', 'write %3F for ?'],
-  [':memory:', 'write memory:'],
+  ['', 'Use file:./path'],
+  ['file:', 'use the format file:./path'],
+  ['//host/locks', 'use the format file:./path'],
+  ['file://host/locks', "isn't a valid directory URL"],
+  ['file:///var/locks?a', 'encode ? as %3F'],
+  [':memory:', 'use "memory:"'],
   ['db.internal', 'or ./db.internal for a directory'],
   ['DATABASE_URL', 'has no scheme'],
   ['db.internal/shop', 'has no scheme'],
-  ['localhost', 'write etcd://localhost'],
-  ['10.0.0.1', 'write etcd://10.0.0.1'],
-])('"%s" is refused with advice', (url, advice) => {
+  ['localhost', 'Use etcd://localhost'],
+  ['10.0.0.1', 'Use etcd://10.0.0.1'],
+])('"%s" is rejected with a suggested fix', (url, advice) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(advice) };
   expect(() => pathOf(url)).toThrow(expect.objectContaining(refusal));
 });

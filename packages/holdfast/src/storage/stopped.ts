@@ -1,13 +1,13 @@
-/** The error of a store that has stopped. */
+/** The error reported when an exception stops the store. */
 import { errorMessage, HoldfastError } from '../model/errors.ts';
 
-/** An exception other than a HoldfastError is a fault in the software. */
+/** Passes a `HoldfastError` through, and reports any other exception as a bug. */
 export function storeStoppedError(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;
   return new HoldfastError(
     'internal',
-    `an internal error has stopped the store (${errorMessage(error)}). No acknowledged change is lost. ` +
-      'If calls keep failing, open the store again. Please report this bug',
+    `An internal error stopped the store (${errorMessage(error)}). No acknowledged changes were lost. ` +
+      'If calls keep failing, reopen the store. Please report this bug.',
     { isStopped: true, cause: error },
   );
 }

@@ -1,28 +1,29 @@
 /**
- * The interface between the rules of a store and its storage: an ordered table from bytes to bytes, and a store
- * that makes its changes durable. Keys are in the order of unsigned bytes. A key array must not change after it was
- * passed.
+ * The interface between a store's logic and its storage. All data lives in one ordered `Table` with
+ * byte keys and values, and a `Store` makes changes to it durable.
  *
- * All data of a store is in one such table.
+ * Keys sort as unsigned bytes. Don't modify a key's array after passing it in.
  */
 import type { Bytes } from '../base/bytes.ts';
 
 export interface ScanOptions {
-  /** From the last key to the first. */
+  /** Scan from the last key to the first. */
   readonly reverse?: boolean;
-  /** `visit` gets views instead of copies. They are valid only until it returns. */
+  /** Pass `visit` views instead of copies. They're only valid until it returns. */
   readonly borrow?: boolean;
 }
 
 export interface TableReader {
   /**
-   * Returns a copy. With `borrow` it returns a view, which is valid only until the table changes. Borrow unless the
-   * record is kept, because a request can name a value of a megabyte thousands of times.
+   * Returns a copy of the value, or with `borrow`, a view that's only valid until the table
+   * changes. Borrow unless you need to keep the value, because one request can read a 1 MB value
+   * thousands of times.
    */
   get(key: Bytes, borrow?: boolean): Bytes | undefined;
   /**
-   * Visits the keys `start <= key < end` in order until `visit` returns false. Without an `end` the range is
-   * unbounded. `visit` must not change the table. It owns the bytes that it gets, except with `borrow`.
+   * Visits the keys `start <= key < end` in order until `visit` returns false. If `end` is
+   * undefined, the range has no upper bound. `visit` must not change the table, but it may keep the
+   * bytes that it receives unless `borrow` is set.
    */
   scan(
     start: Bytes,
@@ -30,17 +31,17 @@ export interface TableReader {
     visit: (key: Bytes, value: Bytes) => boolean,
     options?: ScanOptions,
   ): void;
-  /** Counts the keys `start <= key < end`. For a million keys this takes microseconds. */
+  /** Counts the keys `start <= key < end`. This takes microseconds even for a million keys. */
   count(start: Bytes, end: Bytes | undefined): number;
   /** The size in memory of all records whose keys begin with this byte. */
   bytesOf(firstByte: number): number;
 }
 
-/** The table as of one point in time. Changes to a snapshot do not affect the original. */
+/** A point-in-time view of the table. Changing a snapshot doesn't affect the original. */
 export interface Snapshot extends TableReader {
   put(key: Bytes, value: Bytes): void;
   remove(key: Bytes): void;
-  /** Frees the snapshot, with the records that it kept in memory. */
+  /** Frees the snapshot and any records that it was keeping in memory. */
   release(): void;
 }
 
@@ -51,37 +52,37 @@ export interface Table extends TableReader {
   remove(key: Bytes): boolean;
   /** Removes all keys `start <= key < end`. */
   removeRange(start: Bytes, end: Bytes): void;
-  /** Takes microseconds for any size. The snapshot may show changes that are not durable yet. */
+  /** Takes a snapshot in microseconds, at any size. It may include changes that aren't durable. */
   snapshot(): Snapshot;
 }
 
 /** A table with atomic, durable commits. Each embedded store has its own implementation. */
 export interface Store {
-  /** The table with all durable commits, and nothing else. */
+  /** A view of the table that includes exactly the durable commits. */
   readonly committed: TableReader;
-  /** Changes whenever `committed` shows something new. */
+  /** Changes whenever `committed` does. */
   readonly dataVersion: number;
-  /** Throws if `committed` may be out of date. Reading `committed` does the same. */
+  /** Throws if `committed` may be out of date. Reading `committed` runs the same check. */
   ensureReadable(): void;
   /**
-   * Runs `callback` on the table as an atomic commit. Resolves when the commit is durable; `committed` shows it
-   * only then. `callback` sees all earlier commits, durable or not. The next call is allowed when `callback` has
-   * started.
+   * Runs `callback` on the table as an atomic commit. Once the commit is durable, it appears in
+   * `committed` and the promise resolves. `callback` sees all earlier commits, durable or not.
+   * Don't call `commit` again until `callback` has started.
    *
-   * If a commit fails, this and all later calls reject. The failed commit may or may not be
-   * durable. An exception from `callback` counts as a failure, too. `callback` must check before it changes anything,
-   * so an exception means a fault in the software.
+   * If a commit fails, this call and all later calls reject, and the commit may or may not be
+   * durable. An exception from `callback` also counts as a failure. `callback` is expected to
+   * validate before it changes anything, so an exception indicates a bug.
    */
   commit<T>(callback: (table: Table) => T): Promise<T>;
-  /** `callback` should return soon, because the batch is large. */
+  /** Whether the batch is large enough that the commit's callback should return soon. */
   readonly isBatchFull?: boolean;
-  /** A snapshot of `committed`. Takes microseconds for any size. */
+  /** Takes a snapshot of `committed` in microseconds, at any size. */
   snapshot(): Snapshot;
-  /** Allocated bytes, and how many of them are in use. */
+  /** Returns how many bytes are allocated, and how many of those are in use. */
   size(): { readonly totalBytes: number; readonly inUseBytes: number };
-  /** The disk is full, and the space that the store has reserved is nearly used up. */
+  /** Whether the disk is full and the store's reserved space is running low. */
   readonly isDiskReserveLow?: boolean;
-  /** The disk is full, and the reserved space is only enough for deletes and compaction. */
+  /** Whether the disk is full and there's only enough reserved space for deletes and compaction. */
   readonly isDiskFull?: boolean;
   close(): Promise<void>;
 }

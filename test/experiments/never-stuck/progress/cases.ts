@@ -135,7 +135,7 @@ async function refuseChannels(scene: Scene): Promise<string> {
   await setChannels('resetchannels');
   await assert.rejects(scene.connect(url), {
     code: 'permission-denied',
-    message: /needs: .*&holdfast/,
+    message: /needs these ACL rules: .*&holdfast/,
   });
   await setChannels('allchannels');
   const waiter = await scene.connect(url);

@@ -1,4 +1,7 @@
-/** The backend on PostgreSQL and on Redis. The rules run in the database, and each method is one request. */
+/**
+ * The backend implementation shared by PostgreSQL and Redis. The locking rules run inside the
+ * database, so each method is a single request.
+ */
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-epoch.ts';
@@ -30,7 +33,7 @@ import { followNotices } from './notices.ts';
 import type { Calls, LockRequestState, Reply } from './protocol.ts';
 import type { Event } from './subscriptions.ts';
 
-/** The time limit of a request. It is longer than the client's longest attempt, so that the client gives up first. */
+/** The request timeout. It exceeds the client's longest attempt, so the client gives up first. */
 const CALL_MS_MAX = 15_000;
 
 export class DatabaseBackend implements Backend {
@@ -53,8 +56,8 @@ export class DatabaseBackend implements Backend {
     try {
       const { response } = await this.#call('renew', { session }, signal);
       this.#tell(session, response);
-      // Each renewal wakes the stream of notices. Even without notifications, a waiter thus learns of its grant within
-      // a third of its TTL, and a holder learns of a forced release.
+      // Wake the notice stream on every renewal. That way, even without notifications, a waiter
+      // learns of its grant within a third of its TTL, and a holder learns of a forced release.
       this.#tell(session, this.#listener.isDown ? 'stale' : 'due');
     } catch (error) {
       if (HoldfastError.is(error, 'session-lost')) this.#tell(session, 'stale');
@@ -87,8 +90,8 @@ export class DatabaseBackend implements Backend {
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
     const { response } = await this.#call('queues', query, signal);
-    // A waiting call reads the holders shortly before its `waitTimeout` ends. If a notification was lost, that call may
-    // already be a holder, so the streams of the holders are woken.
+    // A waiting call reads the holders just before its `waitTimeout` expires. If a notification was
+    // lost, that call may hold the lock without knowing it, so wake each holder's stream.
     if ('exactly' in query && query.needsWaiters === false)
       for (const { holders } of response.items)
         for (const { session } of holders) this.#tell(session, 'due');
@@ -144,12 +147,13 @@ export class DatabaseBackend implements Backend {
   ): Promise<Reply<Calls[T][1]>> {
     const reply = this.#database.call(type, request, { signal, limitMs: CALL_MS_MAX });
     if (signal) return reply;
-    // The client always passes a signal. A program that uses the backend directly must not end before the answer.
+    // The client always passes a signal, so this caller is using the backend directly. Keep its
+    // process alive until the response arrives.
     refProcess();
     return reply.finally(unrefProcess);
   }
 
-  /** Passes an event to the session's stream of notices, if this process has one. */
+  /** Sends an event to the session's notice stream, if it's open in this process. */
   #tell(session: SessionId, event: Event): void {
     this.#database.subscriptions.tell({ kind: 'session', topic: session }, event);
   }

@@ -1,4 +1,7 @@
-/** A server that runs the rules itself, and notifies the processes that a change concerns: PostgreSQL or Redis. */
+/**
+ * The interface to a server (PostgreSQL or Redis) that runs the locking rules itself and notifies
+ * the processes affected by each change.
+ */
 import type { Clock } from '../../base/clock.ts';
 import type { BackendLocation, Properties } from '../contract.ts';
 import type { Calls, Reply } from './protocol.ts';
@@ -8,34 +11,34 @@ export interface Database {
   readonly properties: Properties;
   readonly clock: Clock;
   /**
-   * The channel on which this process gets notifications. Its name is random, so that no other process has it. There is
-   * none behind a pooler.
+   * The channel that this process receives notifications on. The name is random, so it's unique to
+   * this process. Undefined behind a connection pooler.
    */
   readonly channel: string | undefined;
-  /** The longest pause between two polls while there are no notifications. @default 250 */
+  /** Maximum polling interval when notifications aren't available. @default 250 */
   readonly pollMsMax?: number;
-  /** The number of characters of a name or prefix that a notification can carry. */
+  /** How many characters of a lock name or prefix fit in a notification. */
   readonly topicLength?: number;
   readonly subscriptions: Subscriptions;
-  /** Errors: `session-lost`, and those of the server. */
+  /** Sends one request. Throws `session-lost` if the session is gone, or any server error. */
   call<T extends keyof Calls>(
     type: T,
     request: Calls[T][0],
     options?: CallOptions,
   ): Promise<Reply<Calls[T][1]>>;
   /**
-   * Starts to listen, and resolves once notifications can arrive. It returns the same promise until the connection is
-   * lost, and `undefined` without a channel.
+   * Starts listening, and resolves once notifications can arrive. Returns the same promise until
+   * the connection is lost, or `undefined` if there's no channel.
    */
   listen(): Promise<unknown> | undefined;
   locate?(): Promise<Omit<BackendLocation, 'backendId'>>;
-  /** Closes the connections, which makes their requests fail. The next request opens them again. */
+  /** Closes the connections and fails their pending requests. The next request reconnects. */
   disconnect(): void;
   close(): void;
 }
 
 export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
-  /** The connection counts as dead if the call takes longer. */
+  /** If the call takes longer than this, the connection is considered dead. */
   readonly limitMs?: number | undefined;
 }

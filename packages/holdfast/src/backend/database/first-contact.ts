@@ -1,4 +1,4 @@
-/** Waits for a database that may be starting at the same time as the program. */
+/** Retries the first request, because the database may be starting along with the application. */
 import { backoff } from '../../base/backoff.ts';
 import type { Clock } from '../../base/clock.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';

@@ -1,19 +1,25 @@
-/** Follows holders and records. A notification only says that something may have changed, and the stream then reads. */
+/**
+ * Streams changes to holders and records. A notification only signals that something may have
+ * changed, so the stream responds by reading the current state.
+ */
 import { abortable } from '../../base/abort.ts';
 import type { LockRequest, RecordUpdate } from '../contract.ts';
 import { type Listener, type Listening, RECHECK_MS } from './listener.ts';
 import type { Address, Reply } from './protocol.ts';
 import { Subscription } from './subscriptions.ts';
 
-/** The database remembers a follower for a minute. */
+/** Followers have to re-register, because the database drops them after a minute. */
 const REGISTER_EVERY_MS = 20_000;
 const POLL_MS_MIN = 20;
-/** The expiry of any session is a reason to read, so these pauses keep a follower idle beside many short sessions. */
+/**
+ * A follower rereads whenever any session is due to expire. These minimum intervals keep it from
+ * reading constantly when there are many short-lived sessions.
+ */
 const DUE_PAUSE_MS = { afterChange: 250, idle: 1_000 };
 const WHOLE_READ_MS_MAX = 60_000;
 
 interface Source<T> extends Address {
-  /** The answer is `undefined` if nothing has changed. */
+  /** Reads the current state. The response is `undefined` if nothing changed. */
   read(): Promise<Reply<T | undefined>>;
 }
 
@@ -91,8 +97,8 @@ function chooseRecheck(dueMs: number | null, pollMs: number): number {
 }
 
 /**
- * Returns a function that asks for notifications, unless that was done lately on the same connection. Its result says
- * whether they can be expected.
+ * Returns a function that registers for notifications and resolves to whether they can be expected.
+ * It skips the request if it recently registered on the same connection.
  */
 function createRegistration(listener: Listener, address: Address): () => Promise<boolean> {
   const { database } = listener;

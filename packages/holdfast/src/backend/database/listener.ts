@@ -1,19 +1,23 @@
 /**
- * Asks a database for notifications, and knows whether they can be expected. Notifications only make streams faster, so
- * a failure is never thrown: the streams then poll, as they do behind a pooler.
+ * Subscribes to a database's notifications and tracks whether they're working. Notifications are
+ * only an optimization, so failures are never thrown. Streams fall back to polling instead, as they
+ * do behind a connection pooler.
  */
 import { inBackground, waitAtMost } from '../../base/clock.ts';
 import type { Database } from './database.ts';
 
-/** A read that waits this long for the connection usually saves a second read. */
+/** How long a read waits for the listener to connect. Waiting usually saves a second read. */
 const PATIENCE_MS = 250;
-/** A server that has no connection left must not get a login for each poll. */
+/** Backoff after a failure, so a server that's out of connections doesn't get a login per poll. */
 const RETRY_MS = 2_000;
-/** A notification can be lost, and `dueMs` misses a session that is just opening. So listeners also read this often. */
+/**
+ * How often to read even when notifications are working. A notification can get lost, and `dueMs`
+ * doesn't account for a session that's still being opened.
+ */
 export const RECHECK_MS = 5_000;
 const POLL_MS_MAX = 250;
 
-/** One attempt to listen. A new connection has a new one. */
+/** One attempt to listen. Each new connection gets its own. */
 export interface Listening {
   readonly promise: Promise<unknown>;
   state: 'starting' | 'late' | 'up' | 'failed';
@@ -29,12 +33,15 @@ export class Listener {
     this.database = database;
   }
 
-  /** Whether notifications should arrive, and do not. */
+  /** Whether the attempt to listen has failed or is overdue. */
   get isDown(): boolean {
     return this.#listening?.state === 'late' || this.#listening?.state === 'failed';
   }
 
-  /** Call it before a read. Returns nothing unless the changes after that read will be notified. */
+  /**
+   * Call this before a read. Returns the active listener if changes after the read will trigger
+   * notifications, and `undefined` otherwise.
+   */
   async listen(): Promise<Listening | undefined> {
     const promise = this.database.clock.now() >= this.#retryAtMs && this.database.listen();
     if (!promise) return undefined;
@@ -43,14 +50,14 @@ export class Listener {
     return this.#listening?.state === 'up' ? this.#listening : undefined;
   }
 
-  /** The pause between two reads without notifications, for a stream that wants `wantedMs`. */
+  /** Caps a stream's preferred polling interval, for use when notifications aren't available. */
   limitPoll(wantedMs: number): number {
     return Math.min(wantedMs, this.database.pollMsMax ?? POLL_MS_MAX);
   }
 
   #start(promise: Promise<unknown>): void {
     const { clock, subscriptions } = this.database;
-    // A retry holds up no read.
+    // A retry starts out as `late`, so that reads don't wait for it.
     const listening: Listening = { promise, state: this.isDown ? 'late' : 'starting' };
     this.#listening = listening;
     const settled = promise.then(

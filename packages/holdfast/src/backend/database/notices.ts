@@ -1,17 +1,29 @@
-/** The notices of a session, from answers, notifications and polls. While no lock request waits, the stream sends nothing. */
+/**
+ * Combines responses, notifications, and polls into a session's notice stream. The stream only
+ * polls while a lock request is waiting.
+ */
 import { abortable } from '../../base/abort.ts';
 import type { LockRequestId, Notice, SessionId } from '../contract.ts';
 import { type Listener, RECHECK_MS } from './listener.ts';
 import type { LockRequestState } from './protocol.ts';
 import { type LockRequestChanges, Subscription } from './subscriptions.ts';
 
-/** A program that takes a free lock and ends within this time never needs the second connection. */
+/**
+ * Delay before the stream's first read. A program that takes an uncontended lock and exits within
+ * this time never needs a listening connection.
+ */
 const START_MS = 100;
-/** About the time that a hand-over takes. */
+/** Roughly how long one lock handoff takes. */
 const POLL_MS_PER_WAITER = 4;
-/** A connection can drop notifications without an error, so a waiter that listens polls too, but not more often. */
+/**
+ * Minimum polling interval while listening. Waiters still have to poll, because a connection can
+ * drop notifications without reporting an error.
+ */
 const RECHECK_MS_MIN = 750;
-/** A poll lists the awaited names. With thousands of them, polls must leave time for the hand-overs. */
+/**
+ * Each poll lists every lock being waited for. With thousands of locks, polls have to be spaced out
+ * to leave time for handoffs.
+ */
 const POLL_MS_PER_NAME = 0.05;
 
 export async function* followNotices(
@@ -28,7 +40,7 @@ export async function* followNotices(
   let isNotified = false;
   let position = { ahead: 0, sinceMs: clock.now() };
 
-  /** Polls become rarer far back in a queue, and while it stands still. */
+  /** Schedules the next poll. Polls slow down far back in a queue, or if it isn't moving. */
   const planPoll = (dueMs: LockRequestChanges['dueMs']): void => {
     const pollMs = Math.max(
       position.ahead * POLL_MS_PER_WAITER,
@@ -81,10 +93,10 @@ export async function* followNotices(
   }
 }
 
-/** The names for which the lock requests of a session wait, and those for which they have ended. */
+/** Tracks which locks each of a session's requests is waiting for, and which it has lost. */
 class KnownLockRequests {
   readonly #waiting = new Map<LockRequestId, Set<string>>();
-  /** For each name, the number of lock requests that wait for it. */
+  /** How many requests are waiting for each lock name. */
   readonly #counts = new Map<string, number>();
   readonly #ended = new Map<LockRequestId, Set<string>>();
 
@@ -104,7 +116,7 @@ class KnownLockRequests {
     return [...this.#counts.keys()];
   }
 
-  /** Returns the notices to pass on, and whether a lock request has joined a queue. */
+  /** Applies changes. Returns the notices to forward, and whether any request joined a queue. */
   update({ notices, released = [] }: LockRequestChanges): {
     notices: Notice[];
     hasJoined: boolean;
@@ -118,7 +130,10 @@ class KnownLockRequests {
     return { notices: passed, hasJoined: passed.length < current.length };
   }
 
-  /** Returns false after the end of a lock request: a notification of its grant can arrive later. */
+  /**
+   * Records a request's state. Returns false if the request already ended, which can happen when
+   * the notification of its grant arrives late.
+   */
   #note({ id, name, state }: LockRequestState): boolean {
     if (this.#ended.get(id)?.has(name)) return false;
     if (state === 'waiting') this.#startWaiting(id, name);

@@ -1,4 +1,6 @@
-/** Waiters and followers make progress without notifications, and stay idle without changes. */
+/**
+ * Tests that waiters and followers progress without notifications, and idle when nothing changes.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import {
@@ -31,7 +33,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
       await eventually(() => hits() > 0, 'the attempt to listen');
       await pause(50);
       await grant.release();
-      await within(waiting, 'the hand-over');
+      await within(waiting, 'the handoff');
     },
   );
 
@@ -39,7 +41,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     const { pool } = poolWithoutListen(servers.direct.url, 'ignored');
     const clock = new ManualClock();
     const holder = await startClient(servers.direct.url);
-    // The clock of the backend stands still, so it never polls.
+    // The backend's clock is frozen, so it never polls.
     await using backend = await open(pool, { clock: new ManualClock() });
     await using waiter = new LockClient(backend, { clock, ttl: '1m' });
     const grant = await holder.acquire('c', { ttl: '1m' });
@@ -48,7 +50,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     await within(queued.promise, 'the place in the queue');
     await grant.release();
     clock.advance(599);
-    await within(waiting, 'the hand-over');
+    await within(waiting, 'the handoff');
   });
 
   test('a view and a holder learn of changes if LISTEN is refused', async () => {
@@ -87,6 +89,6 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     });
     proxy.silence();
     clock.skip(25_000);
-    await within(backend.status(), 'the answer');
+    await within(backend.status(), 'the response');
   });
 });

@@ -1,4 +1,7 @@
-/** The requests and answers of the code in the database: `postgres/sql/001f-serve.sql` and `redis/lua/7-serve.lua`. */
+/**
+ * Request and response types for the code that runs inside the database. See
+ * `postgres/sql/001f-serve.sql` and `redis/lua/7-serve.lua`.
+ */
 import type {
   Batch,
   EpochRequest,
@@ -17,7 +20,7 @@ import type {
   StoredRecord,
 } from '../contract.ts';
 
-/** For each type, the request and its answer. */
+/** Maps each call type to its request and response. */
 export interface Calls {
   open: [SessionRequest & { channel: string | undefined }, OpenedSession];
   renew: [{ session: SessionId }, { notices: Notice[] }];
@@ -30,7 +33,7 @@ export interface Calls {
   queues: [Query, Page<Queue>];
   records: [Query, Page<StoredRecord>];
   follow: [Address & { channel: string }, true];
-  /** `firstWaiter` is a token. It makes the answer change when a lock request begins to wait. */
+  /** `firstWaiter` is a token, included so the response changes when a request starts waiting. */
   holders: [{ name: string }, { holders: LockRequest[]; firstWaiter: number | null }];
   changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];
@@ -40,8 +43,9 @@ export interface Calls {
 export interface Reply<T> {
   readonly response: T;
   /**
-   * The time until the next session can expire, or until a waiter should check whether a transaction has ended. The
-   * database has no timers, so a client must send a request then.
+   * Time until the next session could expire, or until a waiter should check whether a transaction
+   * has finished. The database has no timers, so it relies on a client sending a request at that
+   * point.
    */
   readonly dueMs: number | null;
 }
@@ -50,7 +54,7 @@ export type LockRequestState =
   | Notice
   | { readonly id: LockRequestId; readonly name: string; readonly state: 'waiting' };
 
-/** The streams that a notification is for. */
+/** Identifies which streams a notification is for. */
 export interface Address {
   readonly kind: 'session' | 'holders' | 'records';
   readonly topic: string;

@@ -1,4 +1,4 @@
-/** Passes notifications and answers to the streams that they concern. */
+/** Routes notifications and responses to the streams that they affect. */
 import type { Clock } from '../../base/clock.ts';
 import { parseObject } from '../../base/text.ts';
 import type { HoldfastError } from '../../model/errors.ts';
@@ -6,7 +6,7 @@ import type { LockRequestId, Notice } from '../contract.ts';
 import { Mailbox } from '../mailbox.ts';
 import type { Address, LockRequestState } from './protocol.ts';
 
-/** `stale`: the stream must read again. `due`: its timer has fired. */
+/** `stale` means that the stream must reread its state, and `due` means that its timer fired. */
 export type Event = 'stale' | 'due' | LockRequestChanges;
 
 export interface LockRequestChanges {
@@ -16,7 +16,10 @@ export interface LockRequestChanges {
 }
 
 export class Subscription extends Mailbox<Event> {
-  /** Whether the stream is asleep and tracks no lock request that a release could concern. Releases then need not wake it. */
+  /**
+   * True while the stream is asleep and isn't tracking any lock requests, in which case releases
+   * don't need to wake it.
+   */
   isIndifferent = false;
   readonly #clock: Clock;
   #timer: { readonly atMs: number; readonly cancel: () => void } | undefined;
@@ -32,7 +35,7 @@ export class Subscription extends Mailbox<Event> {
     super.add(event);
   }
 
-  /** Adds `due` after this time, unless the timer fires earlier. */
+  /** Schedules a `due` event in `ms`, unless one is already scheduled sooner. */
   wakeWithin(ms: number): void {
     const atMs = this.#clock.now() + ms;
     if (this.#timer && this.#timer.atMs <= atMs) return;
@@ -59,7 +62,7 @@ export class Subscriptions {
     return this.#byAddress.size === 0;
   }
 
-  /** Returns a function that ends the subscription. */
+  /** Subscribes to an address, and returns a function that unsubscribes. */
   add(address: Address, subscription: Subscription): () => void {
     const key = keyOf(address);
     const all = this.#byAddress.get(key) ?? new Set();
@@ -80,8 +83,9 @@ export class Subscriptions {
   }
 
   /**
-   * Passes a notification on without checking it, which is safe only if the server lets none but writers notify. A
-   * notification without an address announces a new epoch.
+   * Forwards a notification without verifying it. This is only safe if the server restricts
+   * publishing to clients with write access. A notification without an address announces a new
+   * epoch.
    */
   onNotification(payload: string): void {
     const message = parseObject(payload) as (Address & { notice?: Notice }) | undefined;

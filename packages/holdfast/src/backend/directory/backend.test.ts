@@ -92,7 +92,7 @@ describe('two backends on one directory', () => {
     const { apply } = Machine.prototype;
     using applied = vi.spyOn(Machine.prototype, 'apply');
     applied.mockImplementationOnce(function (this: Machine, ...args) {
-      // The guest's connection ends before the owner can answer.
+      // Close the guest's connection before the owner can respond.
       void first.close();
       return apply.apply(this, args);
     });
@@ -103,7 +103,7 @@ describe('two backends on one directory', () => {
     ]);
   });
 
-  test('go on after a fault in the software has stopped the store, and report one that stays', async () => {
+  test('recover after an internal error stops the store, and report it if it persists', async () => {
     const [first, second] = [await member(), await member()];
     const fail = (): never => {
       throw new TypeError('x is not a function');
@@ -216,8 +216,8 @@ describe('an owner in another process', () => {
     const child = await ownerElsewhere();
     const guest = await member();
     const before = ownerOf(directory)?.term;
-    // The next owner needs a new segment for its journal, and cannot create one: its lock request succeeds, and then opening
-    // fails.
+    // The next owner can't create the journal segment that it needs, so it takes ownership but then
+    // fails to open the store.
     const reserved = join(directory, SPARE_JOURNAL);
     await expect.poll(() => existsSync(reserved)).toBe(true);
     rmSync(reserved);

@@ -1,6 +1,7 @@
 /**
- * The backend for the processes of one machine that share a directory. One of them owns the files and serves the others.
- * The contract makes every request safe to repeat, so after a takeover a call is simply sent to the next owner.
+ * The backend for processes that share a directory on one machine. One process (the owner) has the
+ * files open and serves the others (its guests). Every request in the contract is safe to retry, so
+ * after a takeover, pending calls are simply resent to the new owner.
  */
 import { abortable } from '../../base/abort.ts';
 import type { Bytes } from '../../base/bytes.ts';
@@ -44,7 +45,7 @@ import {
   type Value,
 } from './protocol.ts';
 
-/** A call gives up after so many owners, because a broken disk fails each of them. */
+/** How many owners a call tries before giving up. A broken disk would make every owner fail. */
 const OWNERS_PER_CALL = 4;
 
 export class DirectoryBackend implements Backend {
@@ -52,7 +53,7 @@ export class DirectoryBackend implements Backend {
   readonly #path: string;
   readonly #settings: DirectorySettings;
   readonly #closed = new AbortController();
-  /** For each session, the renewals that the present owner has not answered. */
+  /** For each session, how many renewals the current owner hasn't responded to. */
   readonly #renewals = new Map<SessionId, number>();
   #member: Membership | undefined;
   #joining: Promise<Membership> | undefined;
@@ -61,7 +62,10 @@ export class DirectoryBackend implements Backend {
   #closing: Promise<void> | undefined;
   #presence: Presence | undefined;
   #storeId: string | undefined;
-  /** The directory now holds another store. Joining again could take it over from the processes that use it. */
+  /**
+   * True once the directory contains a different store. Rejoining could then take that store over
+   * from the processes that are using it.
+   */
   #isStoreReplaced = false;
 
   static async open(
@@ -70,7 +74,8 @@ export class DirectoryBackend implements Backend {
   ): Promise<DirectoryBackend> {
     const backend = new DirectoryBackend(path, parseOptions(options));
     await backend.#join();
-    // Without a socket, as on a disk without free inodes, the sessions of this process end only with their TTL.
+    // Creating the socket can fail, such as when the disk is out of inodes. In that case, if this
+    // process dies, its sessions just last until their TTL expires.
     backend.#presence = await announceProcess(path).catch(() => undefined);
     return backend;
   }
@@ -80,7 +85,7 @@ export class DirectoryBackend implements Backend {
     this.#settings = settings;
   }
 
-  /** `undefined` from the loss of an owner until a call has found the next one. */
+  /** This process's role. After losing an owner, it's `undefined` until a call finds the next. */
   get role(): Membership['role'] | undefined {
     return this.#member?.role;
   }
@@ -131,7 +136,7 @@ export class DirectoryBackend implements Backend {
     return this.#call('beginEpoch', request, signal);
   }
 
-  /** One snapshot of the store. Errors: `unavailable` if the owner changes meanwhile. */
+  /** Streams a snapshot of the store. Throws `unavailable` if the owner changes partway through. */
   async *backup(): AsyncIterable<Bytes> {
     refProcess();
     try {
@@ -159,7 +164,10 @@ export class DirectoryBackend implements Backend {
     await this.#presence?.close();
   }
 
-  /** A request that was sent waits for its answer or for the loss of the owner. `signal` only prevents further ones. */
+  /**
+   * Sends a request to the owner. Once sent, a request waits until it gets a response or the owner
+   * is lost. `signal` only prevents further attempts.
+   */
   async #call<M extends keyof Calls>(
     method: M,
     argument: Argument<M>,
@@ -210,7 +218,7 @@ export class DirectoryBackend implements Backend {
     if (this.#isStoreReplaced) throw storeReplaced(this.#path);
     const { member, storeId } = await joinDirectory(this.#path, {
       ...this.#settings,
-      // A new store in place of a deleted one would know nothing of the present holders.
+      // Don't recreate a deleted store, because the new one wouldn't know about current holders.
       create: this.#storeId === undefined && this.#settings.create,
       unresponsiveSocket,
       signal: this.#closed.signal,
@@ -225,23 +233,26 @@ export class DirectoryBackend implements Backend {
     return member;
   }
 
-  /** The next call joins again. An owner that does not answer is replaced at once, while that is still true. */
+  /**
+   * Drops the current membership, so that the next call rejoins. An unresponsive owner is replaced
+   * right away instead, because it might have recovered by the next call.
+   */
   #leave(): void {
     const member = this.#member;
     if (!member) return;
     this.#member = undefined;
-    // All that was acknowledged is durable, so a failure to close loses nothing.
+    // Everything acknowledged is already durable, so nothing is lost if closing fails.
     this.#leaving = member.close().catch(() => {});
     if (member.unresponsiveSocket) this.#join(member.unresponsiveSocket).catch(() => {});
   }
 }
 
-/** JSON has no infinity. */
+/** Caps the limit, because JSON can't represent `Infinity`. */
 function withFiniteLimit(query: Query): Query {
   return 'limit' in query ? { ...query, limit: Math.min(query.limit, 2 ** 32) } : query;
 }
 
-/** The sockets of a directory do not keep the process running. */
+/** Keeps the process alive until the promise settles, since the directory's sockets don't. */
 function keepRunning<T>(promise: Promise<T>): Promise<T> {
   refProcess();
   return promise.finally(unrefProcess);
@@ -250,7 +261,7 @@ function keepRunning<T>(promise: Promise<T>): Promise<T> {
 function storeReplaced(path: string): HoldfastError {
   return new HoldfastError(
     'storage-failed',
-    `another store has taken the place of the one at ${path}: restart this process to use it. Guards refuse its ` +
-      'grants until they accept it in place of the old one ("holdfast store adopt")',
+    `The store at ${path} was replaced by a different store. Restart this process to use the new one. Guards ` +
+      'that know the old store will reject grants from the new one until you run "holdfast store adopt".',
   );
 }

@@ -1,4 +1,4 @@
-/** The suites of the contract and of the primitives, for the owner of a directory and for a guest. */
+/** Runs the backend and primitive conformance suites as both a directory's owner and a guest. */
 import { describe, it } from 'vitest';
 import { openDirectory } from '../../../../../test/suites/conformance/directory.ts';
 import { advanceRealTime } from '../../../../../test/suites/primitives/real-time.ts';

@@ -1,4 +1,4 @@
-/** The time that a session has left, in a form that another process can continue. */
+/** Represents a session's remaining TTL in a form that another process can keep counting down. */
 import type { Clock } from '../../base/clock.ts';
 import type { SessionRequest } from '../contract.ts';
 
@@ -21,9 +21,11 @@ export function readClock(clock: Clock): Reading {
 }
 
 /**
- * Counts the shortest time that can have passed, because the wall clock may have been changed. But a session that
- * outlives processes, such as the cooldown of a daily job, must count the time that the machine was off, which only
- * the wall clock shows.
+ * Returns a session's remaining time. The wall clock may have been changed, so this assumes that as
+ * little time as possible has passed.
+ *
+ * The exception is a session that outlives its process, such as a daily job's cooldown. It has to
+ * count time when the machine was off, and only the wall clock shows that.
  */
 export function timeLeftMs(since: Countdown, now: Reading, life: SessionRequest['life']): number {
   const wallMs = Math.max(0, now.wallMs - since.wallMs);
@@ -33,7 +35,9 @@ export function timeLeftMs(since: Countdown, now: Reading, life: SessionRequest[
   return Math.max(0, since.leftMs - passedMs);
 }
 
-/** Such a countdown would stand still until the clock has caught up. */
+/**
+ * Returns whether a countdown starts in the future, so it would stall until the clock catches up.
+ */
 export function isAhead(since: Countdown, now: Reading): boolean {
   return since.wallMs > now.wallMs || since.uptimeMs > now.uptimeMs;
 }

@@ -21,13 +21,13 @@ test('a process whose directory was deleted creates no new store, and uses none 
   await (await DirectoryBackend.open(path)).close();
   const idleTerm = nextTerm(path);
   await sleep(systemClock, 600);
-  expect(nextTerm(path), 'an idle process takes no store over').toBe(idleTerm);
+  expect(nextTerm(path), 'an idle process never takes over the store').toBe(idleTerm);
   const other = await DirectoryBackend.open(path);
   onTestFinished(() => other.close());
   await put(other, 'x');
-  await expect(put(backend, 'x')).rejects.toThrow('another store');
+  await expect(put(backend, 'x')).rejects.toThrow('a different store');
   await other.close();
   const term = nextTerm(path);
-  await expect(put(backend, 'x')).rejects.toThrow('another store');
+  await expect(put(backend, 'x')).rejects.toThrow('a different store');
   expect(nextTerm(path)).toBe(term);
 });

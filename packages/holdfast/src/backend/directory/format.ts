@@ -1,4 +1,4 @@
-/** The format of a directory that programs share. Its records are described in `rows.ts`. */
+/** The storage format for a shared lock directory. See `rows.ts` for the record layout. */
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { revisionAfterLoss } from '../../model/new-epoch.ts';
@@ -21,7 +21,7 @@ export const LOCKS_FORMAT: Format = {
     const { epoch: after, lastToken } = saved.counters;
     const above = revisionAfterLoss(Math.max(lastToken, known.revision), wallMs);
     new Machine(rows, saved, () => {}).beginEpoch({ after, above }, toHex(systemRandom.bytes(8)));
-    // A holder may have renewed its session in the lost epoch, so the countdown starts again.
+    // Restart every countdown, because the lost data may have included a renewal.
     for (const { id } of saved.sessions) rows.deleteCountdown(id);
     return { epochNumber: 0, revision: above };
   },

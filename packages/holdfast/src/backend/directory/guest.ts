@@ -1,4 +1,7 @@
-/** A process that uses a directory through the socket of its owner, and notices when the owner stops answering. */
+/**
+ * A guest is a process that uses a directory through the owner's socket. It also detects when the
+ * owner stops responding.
+ */
 
 import { connect, type Socket } from 'node:net';
 import { abortable } from '../../base/abort.ts';
@@ -26,18 +29,28 @@ import {
 
 export interface GuestOptions {
   readonly ownerTimeoutMs: number;
-  /** For each session, the renewals without an answer. The backend counts them, and each new owner starts at none. */
+  /**
+   * How many renewals are awaiting a response, per session. The backend maintains the counts, and
+   * they're reset for each new owner.
+   */
   readonly renewals: Map<SessionId, number>;
 }
 
 /**
- * A client renews after a third of its TTL, and again after each further tenth. At the third renewal without an answer,
- * almost half of the TTL is left for a takeover. A guest cannot tell that from `ttlMs`, which includes a lock delay.
+ * How many pending renewals make a takeover urgent. A client renews after a third of its TTL and
+ * retries every tenth, so at the third attempt, almost half of the TTL is still left for a
+ * takeover. We count renewals instead of using `ttlMs`, because `ttlMs` includes any lock delay.
  */
 const URGENT_RENEWALS = 3;
-/** An owner that is opening the store blocks in its syncs. On a slow disk, owners must not replace each other for ever. */
+/**
+ * Allows extra time for an owner's first response, because the owner blocks on disk syncs while
+ * opening the store. Otherwise, owners on a slow disk could keep replacing each other forever.
+ */
 const FIRST_RESPONSE_FACTOR = 5;
-/** The owner is watched only while a call is this late. Hundreds of guests that always watch would starve it. */
+/**
+ * Only monitor the owner once a call is this late. Constant heartbeats from hundreds of guests
+ * would starve it.
+ */
 const LATE_MS = 50;
 const PING_EVERY_MS = 1_000;
 
@@ -54,7 +67,7 @@ export class Guest implements Membership {
   #hasResponded = false;
   #stopWatching = (): void => {};
 
-  /** Calls can be made at once. They fail if the connection does. */
+  /** Connects to the owner. You can make calls immediately, and they fail if connecting fails. */
   static connect(path: string, owner: Owner, options: GuestOptions): Guest {
     const address = socketAddress(path, owner.socket);
     const guest = new Guest(
@@ -112,7 +125,7 @@ export class Guest implements Membership {
   }
 
   async close(): Promise<void> {
-    this.#lose('is no longer asked');
+    this.#lose('is no longer connected to this process');
   }
 
   #ask<T>(request: Request): Promise<T> {
@@ -131,15 +144,19 @@ export class Guest implements Membership {
         response?.reject(new HoldfastError(error.code, error.message, { outcome: error.outcome }));
       else response?.resolve(value);
     });
-    this.#socket.on('close', () => this.#lose('has closed the connection'));
+    this.#socket.on('close', () => this.#lose('closed the connection'));
     this.#socket.on('error', (error) => {
-      // A stopped owner refuses connections once its listen backlog is full, so the heartbeat cannot detect it.
+      // Once a stopped owner's listen backlog fills up, connections fail before the heartbeat has a
+      // chance to time out, so check for that case here.
       if (isStopped(this.#owner)) this.#giveUp();
-      else this.#lose('refuses connections', error);
+      else this.#lose("isn't accepting connections", error);
     });
   }
 
-  /** A silent stream shows nothing about the owner. A guest that waits for nothing sends nothing. */
+  /**
+   * Pings the owner while anything is pending, because a quiet stream doesn't tell us whether the
+   * owner is alive. An idle guest doesn't send anything.
+   */
   async #pingForStreams(): Promise<void> {
     try {
       for (;;) {
@@ -147,7 +164,7 @@ export class Guest implements Membership {
         if (this.#pending.size > 0) await this.call('hello', null);
       }
     } catch {
-      this.#lose('refuses requests');
+      this.#lose('is rejecting requests');
     }
   }
 
@@ -161,17 +178,17 @@ export class Guest implements Membership {
       processorWaitMs: () => processorWaitMs(this.#owner),
       ask: () => this.#ask({ id: ++this.#lastId, type: 'call', method: 'hello', argument: null }),
       failed: (reason) =>
-        reason === 'unresponsive' ? this.#giveUp() : this.#lose('refuses requests'),
+        reason === 'unresponsive' ? this.#giveUp() : this.#lose('is rejecting requests'),
     });
   }
 
   #giveUp(): void {
     this.unresponsiveSocket = this.#owner.socket;
-    this.#lose('does not answer');
+    this.#lose("isn't responding");
   }
 
   #lose(problem: string, cause?: Error): void {
-    const text = `the owner of the directory, ${ownerText(this.#owner)}, ${problem}`;
+    const text = `The directory's owner, ${ownerText(this.#owner)}, ${problem}.`;
     this.#lost.abort(new HoldfastError('unavailable', text, { outcome: 'unknown', cause }));
     this.#socket.destroy();
     for (const response of this.#pending.values()) response.reject(this.lost.reason);

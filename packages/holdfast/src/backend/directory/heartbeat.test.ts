@@ -87,7 +87,7 @@ describe('a heartbeat', () => {
     stop();
   });
 
-  test('does not fail because of a pause of its own process', async () => {
+  test('does not time out just because its own process was paused', async () => {
     let answer = (): void => {};
     const ask = (): Promise<void> =>
       new Promise((resolve) => {
@@ -96,7 +96,7 @@ describe('a heartbeat', () => {
     const { clock, ends } = watched(ask);
     clock.skip(60 * TIMEOUT_MS);
     clock.advance(0);
-    // When a process continues, its timers run before it reads the answers that have arrived.
+    // When a process resumes, its timers fire before it reads the responses that arrived.
     answer();
     await settled();
     for (let part = 0; part < 20; part++) {

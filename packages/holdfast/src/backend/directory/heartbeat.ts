@@ -1,35 +1,39 @@
 /**
- * Detects that another process no longer answers. It sends one request at a time. If a request has no answer within the
- * timeout, the process is unresponsive. The timeout is shorter if the process is stopped by a signal, because it cannot
- * answer then. Requests are infrequent, because hundreds of processes may monitor the same process.
+ * Detects when another process stops responding. The heartbeat sends one request at a time, and
+ * reports the process as unresponsive if a request times out. The timeout is shorter for a process
+ * that's stopped by a signal, since it can't respond anyway. Requests are infrequent, because
+ * hundreds of processes may be monitoring the same one.
  *
- * The timeout counts timer ticks instead of elapsed time. After this process has itself been stopped, its overdue
- * timers fire before it reads the answers that have arrived.
+ * The timeout counts timer ticks instead of elapsed time. If this process is itself paused, its
+ * overdue timers fire before it reads the responses that arrived, which would look like a timeout.
  */
 import type { Clock } from '../../base/clock.ts';
 
 const TICKS_MIN = 4;
 const TICK_MS_MAX = 125;
 const STOPPED_MS = 250;
-/** On a busy machine, a process has up to this many times the timeout to answer. */
+/** On a busy machine, the timeout can be extended by up to this factor. */
 export const BUSY_FACTOR = 5;
 
 export interface HeartbeatOptions {
   readonly clock: Clock;
   readonly timeoutMs: number;
-  /** Whether the other process is stopped by a signal, as far as that can be determined. */
+  /** Returns whether the other process is known to be stopped by a signal. */
   readonly isStopped?: () => boolean;
   /**
-   * How long the other process has waited for a processor so far. Such waiting extends the timeout, because the process
-   * is slow rather than unresponsive. `BUSY_FACTOR` limits the extension, because the process may be in an endless
-   * loop.
+   * Returns the total time that the other process has spent waiting for a CPU. That time extends
+   * the timeout, because the process is just slow. `BUSY_FACTOR` caps the extension in case the
+   * process is in an infinite loop.
    */
   readonly processorWaitMs?: () => number;
-  /** Whether this process cannot afford to wait. The other one then gets the time of a stopped process, and no excuse. */
+  /**
+   * Returns whether this process can't afford to wait. If so, the other process gets the same short
+   * timeout as a stopped process, with no extension.
+   */
   readonly isUrgent?: () => boolean;
   /** Sends a request. */
   ask(): Promise<unknown>;
-  /** Called once, when a request was refused or had no answer. */
+  /** Called once, when a request is rejected or times out. */
   failed(reason: 'rejected' | 'unresponsive'): void;
 }
 
@@ -37,7 +41,7 @@ export interface HeartbeatOptions {
 export function startHeartbeat(options: HeartbeatOptions): () => void {
   const { clock, ask, failed } = options;
   const pauseMs = options.timeoutMs / TICKS_MIN;
-  /** The time since the last answer. */
+  /** Time since the last response. */
   let quietMs = pauseMs;
   let askedMs = 0;
   let processorWaitMs = 0;

@@ -1,6 +1,6 @@
 /**
- * Joins a directory, as its owner or as a guest. If the owner has ended or does not answer, the guests try to take
- * over, and one of them succeeds (`storage/file/owner.ts`).
+ * Joins a directory as either its owner or a guest. If the owner exits or stops responding, the
+ * guests race to take over and one of them wins (see `storage/file/owner.ts`).
  */
 import { abortable } from '../../base/abort.ts';
 import { backoff } from '../../base/backoff.ts';
@@ -14,23 +14,25 @@ import { becomeOwner } from './owner.ts';
 import { type Membership, PROTOCOL_VERSION } from './protocol.ts';
 
 export interface JoinOptions extends DirectorySettings, GuestOptions {
-  /** The socket of an owner that is known not to answer. */
+  /** The socket of an owner that's known to be unresponsive. */
   readonly unresponsiveSocket: string | undefined;
   readonly signal: AbortSignal;
 }
 
 export interface Joined {
   readonly member: Membership;
-  /** A store that was deleted and created again has another id. */
+  /** Changes if the store is deleted and recreated. */
   readonly storeId: string;
 }
 
 /** How long another process may take to open or close the store. */
 const TAKEOVER_MS = 8_000;
-/** Frequent attempts of many processes would slow down the one that opens the store. */
+/** Maximum backoff. Rapid retries from many processes would slow down the one opening the store. */
 const RETRY_MS_MAX = 500;
 
-/** Errors: `unavailable`, and those of a bad directory. */
+/**
+ * Throws `unavailable` if no owner responds in time, or another error if the directory is unusable.
+ */
 export async function joinDirectory(path: string, options: JoinOptions): Promise<Joined> {
   const untilMs = systemClock.now() + options.ownerTimeoutMs + TAKEOVER_MS;
   let { unresponsiveSocket } = options;
@@ -46,11 +48,13 @@ export async function joinDirectory(path: string, options: JoinOptions): Promise
       await member?.close();
       const mayPass = HoldfastError.is(error, 'store-in-use', 'unavailable');
       if (!mayPass) throw openingFailed(path, error);
-      // On a busy machine, it can take until after the deadline to find that an owner does not answer.
+      // On a busy machine, we may not find out that an owner is unresponsive until after the
+      // deadline. Allow another attempt in that case.
       const silent = member?.unresponsiveSocket;
       const isNewlySilent = silent !== undefined && silent !== unresponsiveSocket;
       if (isLastAttempt && !isNewlySilent) throw notJoined(path, error);
-      // This attempt may have waited for a slow owner until that has ended, so one more follows the deadline.
+      // Make one more attempt after the deadline, because this one may have spent all its time
+      // waiting for a slow owner that has since exited.
       isLastAttempt = systemClock.now() > untilMs;
       unresponsiveSocket = silent;
     }
@@ -75,11 +79,11 @@ async function ownOrConnect(path: string, options: JoinOptions): Promise<Members
 }
 
 function notJoined(path: string, cause: unknown): HoldfastError {
-  const text = `cannot use the store at ${path}: ${errorMessage(cause)}; try again, or stop that process`;
+  const text = `Can't use the store at ${path}. Try again, or stop the process that owns it. Cause: ${errorMessage(cause)}`;
   return new HoldfastError('unavailable', text, { cause });
 }
 
 function otherVersion(path: string): HoldfastError {
-  const text = `another version of Holdfast owns the store at ${path}: use one version in all processes`;
+  const text = `A different version of Holdfast owns the store at ${path}. Use the same version in every process.`;
   return new HoldfastError('unsupported', text);
 }

@@ -1,4 +1,4 @@
-/** Opens the backend of `./path` and `file:` URLs. */
+/** Opens the directory backend from a path or a `file:` URL. */
 import type { OptionNames } from '../../model/options.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import type { Backend } from '../contract.ts';

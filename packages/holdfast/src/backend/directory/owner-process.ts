@@ -1,22 +1,22 @@
-/** What the system says about the process of an owner. */
+/** Reads the owner process's state from the operating system. */
 import { readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { statFields } from '../../base/node/proc-stat.ts';
 import type { Owner } from '../../storage/file/owner.ts';
 
-/** Whether the process is stopped by a signal. False if that cannot be determined. */
+/** Returns whether the process is stopped by a signal, or false if we can't tell. */
 export function isStopped(owner: Owner): boolean {
   const [state = ''] = statFields(readProcFile(owner, 'stat'));
   return state.toUpperCase() === 'T';
 }
 
-/** How long the process has waited for a processor since it started. 0 if that cannot be determined. */
+/** Returns the total time that the process has spent waiting for a CPU, or 0 if we can't tell. */
 export function processorWaitMs(owner: Owner): number {
   const [, waitedNs = '0'] = readProcFile(owner, 'schedstat').split(' ');
   return Number(waitedNs) / 1e6;
 }
 
-/** Returns an empty text if the process runs on another host or has ended. */
+/** Returns an empty string if the process is on another host or has exited. */
 function readProcFile({ pid, host }: Owner, name: string): string {
   if (process.platform !== 'linux' || !hostname().startsWith(host)) return '';
   try {

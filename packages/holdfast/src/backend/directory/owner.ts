@@ -1,4 +1,7 @@
-/** The process that has the files of a directory open. It runs the machine, for itself and for its guests. */
+/**
+ * The owner is the process that has a directory's files open. It runs the state machine for itself
+ * and its guests.
+ */
 import { linkAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { backgroundClock } from '../../base/node/system.ts';
@@ -30,13 +33,19 @@ const FILE_SIZES = {
   segmentBytesMax: 2 ** 21,
   checkpointEveryBytes: 2 ** 23,
 };
-/** On an overloaded machine a sweep takes many seconds, and guests would replace an owner that is silent for so long. */
+/**
+ * How long startup waits for the first sweep for dead processes. A sweep can take many seconds on
+ * an overloaded machine, and guests would replace an owner that took that long to respond.
+ */
 const FIRST_SWEEP_MS_MAX = 500;
 const SWEEP_EVERY_MS = 250;
-/** Sweeps are less frequent with over ten processes, because probing hundreds would keep the machine busy. */
+/** Sweeps slow down above ten processes, because probing hundreds would keep the machine busy. */
 const SWEEP_MS_PER_PROCESS = 25;
 
-/** Errors: `store-in-use`, unless the owner has ended or has the socket `unresponsiveSocket`. */
+/**
+ * Takes ownership of the directory. Throws `store-in-use` if it already has a live owner, unless
+ * that owner's socket is `unresponsiveSocket`.
+ */
 export async function becomeOwner(
   path: string,
   settings: DirectorySettings,
@@ -50,7 +59,7 @@ export async function becomeOwner(
     return owner;
   } catch (error) {
     await files.close().catch(() => {});
-    // Another process has taken over already, and this one can become its guest.
+    // `unavailable` means that another process already took over, so we can join as its guest.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
 }
@@ -65,11 +74,12 @@ async function start(
     const store = new DurableStore(files, table, settings);
     return { store, saved: store.begin(knownToken) };
   });
-  // A restore must know of a clock that was ahead, even if this process is killed at once.
+  // Record the token right away, in case this process is killed. If the clock was running ahead, a
+  // later restore needs to know how high the tokens got.
   files.record({ revision: saved.counters.lastToken });
   const backend = new OwnerBackend({ files, store, saved }, settings);
   const { signal: lost, controller } = linkAbort(store.failed);
-  // The first caller must not find a lock taken by a session that is over.
+  // Remove expired sessions now, so the first caller doesn't find their locks still taken.
   const expired = saved.sessions.filter(({ id }) => store.leftMs(id) === 0);
   await Promise.allSettled(expired.map(({ id }) => backend.end(id)));
   const firstSweep = backend.sweep(path);
@@ -121,7 +131,10 @@ class OwnerBackend extends LocalBackend {
     return { version: PROTOCOL_VERSION, storeId: this.#storeId };
   }
 
-  /** Ends the sessions of killed processes, and notices a takeover. Returns the number of processes. */
+  /**
+   * Ends the sessions of dead processes, and checks whether another process took over. Returns the
+   * number of processes probed.
+   */
   async sweep(path: string): Promise<number> {
     try {
       this.#store.ensureOwned();
@@ -136,7 +149,7 @@ class OwnerBackend extends LocalBackend {
     checkRaise(0, request.above);
     const status = await super.beginEpoch(request);
     try {
-      // A restore must know how far tokens have risen.
+      // A later restore needs to know how high the tokens got.
       this.#files.record({ revision: status.lastToken });
     } catch (error) {
       throw storageFailed(error);
@@ -146,7 +159,7 @@ class OwnerBackend extends LocalBackend {
 
   async *backup(): AsyncIterable<string> {
     const snapshot = this.#files.snapshot();
-    // The snapshot keeps deleted rows in memory, also while its reader is stopped.
+    // The snapshot pins deleted rows in memory even if its reader stalls, so cap the growth.
     const bytesMax = this.#files.size().inUseBytes + this.#quotaBytes;
     let isReleased = false;
     let cancel = (): void => {};

@@ -1,4 +1,4 @@
-/** Locks of killed processes on `file:`, with a TTL that is longer than the test. */
+/** Tests what happens to a killed process's locks on `file:`, using a TTL longer than the test. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync } from 'node:fs';
@@ -89,7 +89,7 @@ function childOf(said: string): number {
     try {
       process.kill(pid, 'SIGKILL');
     } catch {
-      // It has ended.
+      // It already exited.
     }
   });
   return pid;
@@ -112,13 +112,13 @@ it.runIf(process.platform === 'linux').for([
   await grant.release();
 });
 
-it('is free after the TTL, also if a child of it still works', async () => {
+it('is free after the TTL, even if a child process is still running', async () => {
   const path = await directory();
   const { child, said } = await holder(path, { more: START, ttl: '2s' });
   const pid = childOf(said);
   await kill(child);
   const grant = await (await open(path)).acquire('a', { waitTimeout: '30s' });
-  // Fails if the child has ended.
+  // This throws if the child has exited.
   process.kill(pid, 0);
   await grant.release();
 });
@@ -127,7 +127,7 @@ it('a socket that a dead process left without a session is removed', async () =>
   const path = await directory();
   await (await open(path)).acquire('a');
   const left = join(path, 'process-00');
-  // A plain file refuses connections, like the socket of a process that has ended.
+  // Connecting to a regular file fails the same way as connecting to a dead process's socket.
   await writeFile(left, '');
   await eventually(() => !existsSync(left), 'the socket to be removed');
   expect(readdirSync(path).filter((name) => name.startsWith('process-'))).toHaveLength(1);
@@ -159,7 +159,7 @@ it('takes a process whose environment is unreadable for a child only if it start
   expect(await mayHaveChildren(holder, proc)).toBe(true);
 });
 
-it('takes no job of an unrelated older process for a child, but an orphan that an ancestor has adopted', async () => {
+it('treats a reparented orphan as a possible child, but not a job started by an unrelated older process', async () => {
   const proc = await directory();
   const withoutAncestors = 'process-1.sock pid:[1] 500';
   const identity = `${withoutAncestors} 30 1`;
@@ -176,7 +176,7 @@ it('takes no job of an unrelated older process for a child, but an orphan that a
   expect(await mayHaveChildren(identity, proc)).toBe(true);
 });
 
-it('an owned lock is free after its TTL, also if no process has used the store since', async () => {
+it('an owned lock is free after its TTL, even if no process has used the store since', async () => {
   const path = await directory();
   const first = await connect(path);
   await first.ownedLocks.acquire('short', { owner: 'ann', ttl: '1s' });

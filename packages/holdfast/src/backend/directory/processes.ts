@@ -1,14 +1,17 @@
 /**
- * Finds the sessions of killed processes, so that their locks are free before the TTL ends.
+ * Finds the sessions of dead processes, so their locks can be released before the TTL expires.
  *
- * Each process listens on a socket in the directory, and its sessions name that socket. When the socket refuses
- * connections, the process has ended.
+ * Each process listens on a socket in the directory, and its sessions record that socket's name. If
+ * connecting to the socket fails with `ECONNREFUSED`, the process is dead.
  *
- * Child processes may still work under a lock of their parent. They inherit an environment variable with the
- * name of the socket, so on Linux `/proc` shows whether one of them is alive. The variable is set when the
- * backend opens, because a pool of children may be older than the first session. In some cases this cannot be
- * determined: on other systems, from another container, and while a younger process of another user
- * may be a child. Then the session ends with its TTL.
+ * Its child processes may still be relying on its locks, though. Children inherit an environment
+ * variable that contains the socket's name, so on Linux, `/proc` shows whether any are still alive.
+ * We set the variable when the backend opens, because a pool of children may start before the first
+ * session.
+ *
+ * Sometimes we can't tell: on other operating systems, from another container, or when another user
+ * has a newer process that might be a child. In those cases, the session lasts until its TTL
+ * expires.
  */
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { toHex } from '../../base/bytes.ts';
@@ -25,10 +28,10 @@ import type { SessionId } from '../contract.ts';
 const SOCKET = /^process-[0-9a-f]+$/;
 const SOCKET_ID_BYTES = 8;
 const VARIABLE = 'HOLDFAST_PROCESSES';
-/** PF_KTHREAD, among the flags in `/proc/PID/stat`. */
+/** The PF_KTHREAD flag in `/proc/PID/stat`. */
 const KERNEL_THREAD = 0x00200000;
 
-/** Shows the owner of the directory that this process lives. */
+/** Lets the directory's owner see that this process is alive. */
 export interface Presence {
   /** See `mayHaveChildren`. */
   readonly identity: string;
@@ -42,7 +45,7 @@ export async function announceProcess(path: string): Promise<Presence> {
   return {
     identity: await describeProcess(socket),
     close() {
-      // Child processes inherit the variable, and its length is limited.
+      // Remove our name, because children inherit the variable and its length is limited.
       const names = (process.env[VARIABLE] ?? '').split(' ');
       process.env[VARIABLE] = names.filter((one) => one !== name).join(' ');
       return socket.close();
@@ -50,25 +53,29 @@ export async function announceProcess(path: string): Promise<Presence> {
   };
 }
 
-/** `openers` has the identity of the process of each session. Returns how many processes it has probed. */
+/**
+ * Ends sessions whose process is dead, and returns the number of processes probed. `openers` maps
+ * each session to its process's identity.
+ */
 export async function endOrphanedSessions(
   path: string,
   openers: ReadonlyMap<SessionId, string>,
   end: (session: SessionId) => Promise<void>,
 ): Promise<number> {
-  // Some systems keep the sockets outside the directory, and a process may have no session.
+  // Check both sources, because some systems keep sockets outside the directory, and some processes
+  // don't have a session.
   const found = new Set([...Array.from(openers.values(), socketOf), ...(await readdir(path))]);
   const names = [...found].filter((name) => SOCKET.test(name));
   const ended: string[] = [];
   for (const name of names) if ((await probeSocket(path, name)) === 'refused') ended.push(name);
-  // Ended processes start no more children, so each environment is read only once.
+  // Dead processes can't start new children, so it's enough to read each environment once.
   const environments: Environments = new Map();
   for (const name of ended) {
     const sessions = [...openers].filter(([, identity]) => socketOf(identity) === name);
     const identity = sessions[0]?.[1];
     if (identity && (await mayHaveChildren(identity, '/proc', environments))) continue;
     await Promise.all(sessions.map(([session]) => end(session)));
-    // Until here, the socket is the proof that the process has ended.
+    // Remove the socket last, because it's the only evidence that the process is dead.
     removeSocket(path, name);
   }
   return names.length;
@@ -85,7 +92,7 @@ async function describeProcess({ name }: LocalSocket): Promise<string> {
   return [name, await pidNamespace('/proc'), startTicks, ...ancestors].join(' ');
 }
 
-/** The ids of a process and of all its ancestors; `undefined` if one of them is unknown. */
+/** Returns the IDs of a process and all its ancestors, or `undefined` if any is unknown. */
 async function readAncestors(proc: string, pid: number): Promise<number[] | undefined> {
   if (pid === 0) return [];
   const stat = await readStat(`${proc}/${pid}`);
@@ -93,17 +100,17 @@ async function readAncestors(proc: string, pid: number): Promise<number[] | unde
   return above && [pid, ...above];
 }
 
-/** The namespace to which process ids belong; empty if the system does not have it. */
+/** Returns the PID namespace, or an empty string if the system doesn't have one. */
 async function pidNamespace(proc: string): Promise<string> {
   return await readlink(`${proc}/self/ns/pid`).catch(() => '');
 }
 
-/** The environment of each process by its id; `undefined` if this process may not read that environment. */
+/** Each process's environment by PID, or `undefined` if we don't have permission to read it. */
 type Environments = Map<string, string | undefined>;
 
 /**
- * Whether a child of an ended process may be alive. `identity` has the socket, the namespace, the start time and the
- * ancestors of that process.
+ * Returns whether a dead process might still have a living child. `identity` contains the dead
+ * process's socket name, PID namespace, start time, and ancestors.
  */
 export async function mayHaveChildren(
   identity: string,
@@ -114,7 +121,7 @@ export async function mayHaveChildren(
   const ended = { startTicks: Number(startTicks), ancestors: ancestors.map(Number) };
   if (namespace === '' || namespace !== (await pidNamespace(proc))) return true;
   const pids = (await readdir(proc)).filter((entry) => /^\d+$/.test(entry));
-  // Mounted with `hidepid`, /proc does not list the processes of other users.
+  // If /proc is mounted with `hidepid`, it hides other users' processes, so we can't tell.
   if (!pids.includes('1')) return true;
   for (const pid of pids) {
     if (!environments.has(pid)) environments.set(pid, await readIfAlive(`${proc}/${pid}/environ`));
@@ -127,13 +134,14 @@ export async function mayHaveChildren(
 
 interface EndedProcess {
   readonly startTicks: number;
-  /** Empty if they are unknown. */
+  /** Empty if the ancestors are unknown. */
   readonly ancestors: readonly number[];
 }
 
 /**
- * Whether a process with an unreadable environment may descend from an ended one. Linux reparents orphans to an
- * ancestor of their parent. So the child of any other older process, such as the cron daemon, is not a descendant.
+ * Returns whether a process whose environment we can't read might descend from a dead process.
+ * Linux reparents an orphan to one of its parent's ancestors, so we can rule out the children of
+ * any other older process, such as the cron daemon.
  */
 async function mayDescend(proc: string, pid: number, ended: EndedProcess): Promise<boolean> {
   let stat = await readStat(`${proc}/${pid}`);
@@ -150,13 +158,13 @@ async function mayDescend(proc: string, pid: number, ended: EndedProcess): Promi
 interface Stat {
   /** False for zombies and kernel threads. */
   readonly isRunning: boolean;
-  /** The id of the parent; 0 if there is none in this namespace. */
+  /** The parent's PID, or 0 if it has no parent in this namespace. */
   readonly parent: number;
-  /** The start time in clock ticks since the machine started. */
+  /** The start time, in clock ticks since boot. */
   readonly startTicks: number;
 }
 
-/** Returns `undefined` if this process may not read the file. */
+/** Returns `undefined` if we don't have permission to read the file. */
 async function readStat(directory: string): Promise<Stat | undefined> {
   const stat = await readIfAlive(`${directory}/stat`);
   if (stat === undefined) return undefined;
@@ -166,7 +174,7 @@ async function readStat(directory: string): Promise<Stat | undefined> {
   return { isRunning, parent: Number(fields[1] ?? 0), startTicks: Number(fields[19] ?? 0) };
 }
 
-/** Returns an empty text if the process has ended, and `undefined` if this process may not read the file. */
+/** Returns an empty string if the process has exited, or `undefined` if we can't read the file. */
 async function readIfAlive(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'latin1');

@@ -1,6 +1,7 @@
 /**
- * What a process asks of the owner of a directory: the contract, and a little more. Between processes, each message is
- * one line of JSON. Only users who may write the directory can connect, so requests are trusted.
+ * The protocol between a directory's guests and its owner: the backend contract plus a few extra
+ * calls. Each message is one line of JSON. Requests are trusted, because only users with write
+ * access to the directory can connect.
  */
 import type { Socket } from 'node:net';
 import type { ErrorCode, Outcome } from '../../model/errors.ts';
@@ -16,12 +17,15 @@ export interface Calls
     'open' | 'renew' | 'end' | 'apply' | 'queues' | 'records' | 'beginEpoch'
   > {
   status(nothing: null): ReturnType<LocalBackend['status']>;
-  /** Also the heartbeat. It does not wait for the disk, because another owner would have the same one. */
+  /**
+   * The handshake, which doubles as the heartbeat. It doesn't wait for the disk, because replacing
+   * the owner wouldn't fix a slow disk.
+   */
   hello(nothing: null): Promise<{ readonly version: number; readonly storeId: string }>;
 }
 
 export interface Streams extends Pick<LocalBackend, 'notices' | 'followHolders' | 'followRecords'> {
-  /** Chunks in base64. */
+  /** Streams a backup as base64 chunks. */
   backup(topic: string, signal: AbortSignal): AsyncIterable<string>;
 }
 
@@ -30,12 +34,12 @@ export type Value<M extends keyof Calls> = Awaited<ReturnType<Calls[M]>>;
 export type Item<M extends keyof Streams> =
   ReturnType<Streams[M]> extends AsyncIterable<infer T> ? T : never;
 
-/** The way to one owner, which may be this process. */
+/** A connection to one particular owner, which may be this process. */
 export interface Membership {
   readonly role: 'owner' | 'guest';
-  /** Aborts when that owner no longer serves, before calls fail for that reason. */
+  /** Aborts when the owner stops serving, before any calls fail as a result. */
   readonly lost: AbortSignal;
-  /** The socket of the owner, if it was lost because it did not answer. */
+  /** The owner's socket, if we gave up on the owner for being unresponsive. */
   readonly unresponsiveSocket?: string | undefined;
   call<M extends keyof Calls>(method: M, argument: Argument<M>): Promise<Value<M>>;
   follow<M extends keyof Streams>(
@@ -52,9 +56,12 @@ export type Request = { readonly id: number } & (
       readonly method: keyof Calls;
       readonly argument: Argument<keyof Calls>;
     }
-  /** Asks for one item of a stream, which the first such request opens. So a slow guest fills no buffer. */
+  /**
+   * Requests a stream's next item, opening the stream on first use. Items are pulled one at a time
+   * so that a slow guest can't fill up a buffer.
+   */
   | { readonly type: 'next'; readonly method: keyof Streams; readonly topic: string }
-  /** Ends a stream. Has no answer. */
+  /** Closes a stream. The owner doesn't respond. */
   | { readonly type: 'cancel' }
 );
 
@@ -72,7 +79,7 @@ export function send(socket: Socket, message: Request | OwnerResponse): void {
   if (socket.writable) socket.write(`${JSON.stringify(message)}\n`);
 }
 
-/** Closes the socket after a message that cannot be read. */
+/** Calls `onMessage` for each message, and closes the socket if one is malformed. */
 export function receive<T>(socket: Socket, onMessage: (message: T) => void): void {
   let rest = '';
   socket.setEncoding('utf8').on('data', (chunk: string) => {

@@ -1,13 +1,13 @@
 /**
- * The rows of the machine in an ordered table. Keys are text, and values are JSON.
+ * Stores the state machine's rows in an ordered table. Keys are strings, and values are JSON.
  *
- *   C                           the counters
- *   D <session>                 the countdown of a session; see `store.ts`
- *   E <key>                     the session of an ephemeral record, so that opening need not read all records
- *   I                           the id of the store
- *   P <session> <lock request> <name>  a place in a queue
- *   R <key>                     a record
- *   S <session>                 a session, with the results of its last batch
+ *   C                             the counters
+ *   D <session>                   a session's countdown (see `store.ts`)
+ *   E <key>                       an ephemeral record's session, to avoid a full scan at startup
+ *   I                             the store ID
+ *   P <session> <request> <name>  a lock request's entry in a queue
+ *   R <key>                       a record
+ *   S <session>                   a session, with the results of its last batch
  */
 import { type Bytes, concatBytes, EMPTY, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
@@ -19,17 +19,17 @@ import { NO_SPACE } from '../local/machine.ts';
 import type { Counters, Place, RecordRow, Saved, SessionRow, Tables } from '../local/tables.ts';
 import type { Countdown } from './countdown.ts';
 
-/** Refusals are stored as 0, because they are written when room is scarce. */
+/** A `no-space` result is stored as 0, because it's written exactly when space is scarce. */
 type StoredSession = Omit<SessionRow, 'results'> & { readonly results: readonly (Result | 0)[] };
 
-/** No text contains this byte. */
+/** This byte never appears in UTF-8, so it sorts after every string. */
 const AFTER_TEXT = Uint8Array.of(0xff);
 
 export function readCounters(table: TableReader): Counters | undefined {
   return read(table, 'C');
 }
 
-/** All rows except the private key of a signer. */
+/** Yields every row except the token signer's private key. */
 export function* readBackupRows(table: TableReader): Generator<BackupEntry> {
   const secret = utf8(`R${SIGNER_KEY}`);
   for (const entry of readEntries(table, EMPTY)) if (!equalBytes(entry.key, secret)) yield entry;
@@ -37,7 +37,7 @@ export function* readBackupRows(table: TableReader): Generator<BackupEntry> {
 
 export class Rows implements Tables {
   isFull = false;
-  /** Each commit has its own. */
+  /** Replaced on each commit. */
   table: Table;
 
   constructor(table: Table) {
@@ -48,7 +48,7 @@ export class Rows implements Tables {
     return utf8('DEPRS').reduce((sum, section) => sum + this.table.bytesOf(section), 0);
   }
 
-  /** The counters must have been saved. */
+  /** Loads the saved state. The counters must already exist. */
   load(): Saved {
     return {
       counters: readCounters(this.table)!,

@@ -1,4 +1,4 @@
-/** The owner's end of the connection to a guest. */
+/** The owner's side of a guest connection. */
 import type { Socket } from 'node:net';
 import { onAbort } from '../../base/abort.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -9,7 +9,10 @@ interface Stream {
   readonly controller: AbortController;
 }
 
-/** The connection ends with the ownership. So the guest never sees the errors of a former owner, and asks the next. */
+/**
+ * Serves one guest. The connection closes as soon as ownership is lost, so the guest retries with
+ * the next owner instead of seeing this owner's errors.
+ */
 export function serveGuest(socket: Socket, owner: Membership): void {
   if (owner.lost.aborted) return void socket.destroy();
   const streams = new Map<number, Stream>();

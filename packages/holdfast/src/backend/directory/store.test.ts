@@ -1,4 +1,4 @@
-/** What a directory keeps from one owner to the next, and what it costs on the disk. */
+/** Tests what a directory preserves between owners, and how much it uses the disk. */
 import { cpSync, lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -89,7 +89,7 @@ test('reads, notices, renewals and repeated batches write nothing', async () => 
   expect(writes).toHaveBeenCalledTimes(1);
 });
 
-test.each(['renew', 'status'] as const)('a former owner does not answer %s', async (method) => {
+test.each(['renew', 'status'] as const)('a replaced owner stops serving %s', async (method) => {
   const path = temporaryDirectory();
   const former = await becomeOwner(path, parseOptions({}));
   const { id } = await former.call('open', SESSION);
@@ -149,7 +149,7 @@ test('each format refuses the directory and the backup of the other, and changes
     );
   const before = files();
   await expect(member(served)).rejects.toThrow('connect to its etcd:// URL');
-  await expect(openFileKv(shared)).rejects.toThrow('connect to the directory itself');
+  await expect(openFileKv(shared)).rejects.toThrow('Connect to the directory itself');
   await expect(restore([backups[0]], served)).rejects.toMatchObject({ code: 'unsupported' });
   await expect(restore([backups[1]], shared)).rejects.toMatchObject({ code: 'unsupported' });
   expect(files()).toEqual(before);

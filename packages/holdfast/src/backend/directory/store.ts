@@ -1,10 +1,13 @@
 /**
- * Makes the steps of the machine durable. All steps that are waiting share one write and one sync, and steps that
- * change nothing need neither.
+ * Persists the state machine's steps with group commit. Waiting steps share one write and one sync,
+ * and steps that don't change anything skip both.
  *
- * Renewals usually stay in memory, so a new owner must give each session its whole TTL. It stores that countdown, and
- * later owners continue it: otherwise short-lived owners would prolong a dead session for ever. The next renewal deletes
- * the countdown. A session that outlives processes always has one, because it must also expire without an owner.
+ * Renewals usually aren't written to disk, so a new owner has to give each session a full TTL. It
+ * saves that countdown for later owners to continue, because otherwise a series of short-lived
+ * owners could keep a dead session alive forever. The session's next renewal deletes the countdown.
+ *
+ * A session that outlives its process always has a saved countdown, because its TTL has to keep
+ * running while the directory has no owner.
  */
 import { toHex } from '../../base/bytes.ts';
 import { revisionByClock } from '../../model/new-epoch.ts';
@@ -16,9 +19,9 @@ import { isAhead, readClock, timeLeftMs } from './countdown.ts';
 import type { DirectorySettings } from './options.ts';
 import { Rows, readCounters } from './rows.ts';
 
-/** Disk space for a larger request is reserved only when one comes, which keeps a small store small. */
+/** Disk space for larger requests is only reserved on demand, which keeps small stores small. */
 export const USUAL_REQUEST_BYTES: number = 2 ** 15;
-/** What a row adds to the size of a request. The files reserve three times the sum. */
+/** Per-row overhead added to a request's size. The file store reserves three times the total. */
 const ROW_BYTES = 128;
 
 interface Step {
@@ -29,13 +32,13 @@ interface Step {
 }
 
 export class DurableStore extends Rows implements LocalStore {
-  /** The process of each session that ends with one. */
+  /** The identity of the opening process, for each session that's tied to one. */
   readonly openers: Map<SessionId, string> = new Map();
   readonly #files: FileStore;
   readonly #settings: DirectorySettings;
   readonly #failed = new AbortController();
   readonly #waiting = new Set<Step>();
-  /** The sessions whose countdown may be on the disk. */
+  /** Sessions that may have a countdown saved on disk. */
   readonly #counted = new Map<SessionId, { readonly row: SessionRow; readonly leftMs: number }>();
 
   constructor(files: FileStore, table: Table, settings: DirectorySettings) {
@@ -44,12 +47,15 @@ export class DurableStore extends Rows implements LocalStore {
     this.#settings = settings;
   }
 
-  /** Aborts when the disk has failed or another process has taken over, before any caller gets the error. */
+  /** Aborts when the disk fails or another process takes over, before any caller sees the error. */
   get failed(): AbortSignal {
     return this.#failed.signal;
   }
 
-  /** The first commit of an owner. `knownToken` is the highest token that is recorded outside the table. */
+  /**
+   * Runs in a new owner's first commit. `knownToken` is the highest token recorded outside the
+   * table.
+   */
   begin(knownToken: number): Saved & { readonly storeId: string } {
     const { clock, random } = this.#settings;
     const newId = (): string => toHex(random.bytes(8));
@@ -60,7 +66,7 @@ export class DurableStore extends Rows implements LocalStore {
       lastToken: 0,
       lastSession: 0,
     };
-    // The store may replace a lost one, or its disk may have been reset to a snapshot.
+    // Skip ahead in case this store replaces a lost one, or its disk was rolled back to a snapshot.
     const floor = Math.max(knownToken, revisionByClock(clock.wall()));
     counters.lastToken = Math.max(counters.lastToken, floor);
     counters.lastSession = Math.max(counters.lastSession, floor);
@@ -123,7 +129,7 @@ export class DurableStore extends Rows implements LocalStore {
   }
 
   async close(): Promise<void> {
-    // The callers of the waiting steps get the error.
+    // Any error is reported to the callers of the waiting steps, so ignore it here.
     if (this.#waiting.size > 0) await this.commit(() => {}).catch(() => {});
     await this.#files.close();
   }
@@ -144,7 +150,7 @@ export class DurableStore extends Rows implements LocalStore {
     this.#counted.set(row.id, { row, leftMs: row.ttlMs });
   }
 
-  /** While steps are waiting, exactly one such commit has not begun. */
+  /** Commits the waiting steps. Whenever steps are waiting, exactly one such commit is queued. */
   async #commitWaiting(): Promise<void> {
     const [first] = this.#waiting;
     const bytesMax = Math.max(USUAL_REQUEST_BYTES, first!.bytes);
@@ -173,7 +179,7 @@ export class DurableStore extends Rows implements LocalStore {
 
   get #isOverQuota(): boolean {
     const { quotaBytes } = this.#settings;
-    // The first size is quicker to get, but includes deleted rows that a snapshot still uses.
+    // `inUseBytes` is cheaper to check, but includes deleted rows that a snapshot still pins.
     return this.#files.size().inUseBytes > quotaBytes && this.bytes > quotaBytes;
   }
 }

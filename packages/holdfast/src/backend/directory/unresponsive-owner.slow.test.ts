@@ -1,4 +1,4 @@
-/** Owners that do not answer: real processes, stopped and continued by signals. */
+/** Tests unresponsive owners by pausing and resuming real processes with signals. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -53,7 +53,7 @@ async function timedPut(backend: Backend, key: string): Promise<number> {
   return performance.now() - beganMs;
 }
 
-/** A program in a separate process. It answers each line with a line. */
+/** A program in a separate process that responds to each input line with one output line. */
 class Peer {
   readonly #child: ChildProcess;
   readonly #lines: AsyncIterator<string>;
@@ -183,7 +183,7 @@ async function becomes(child: Peer, role: string): Promise<void> {
 
 describe('an owner that was stopped', () => {
   test(
-    'is replaced meanwhile, goes on as a guest, and still holds its lock',
+    'is replaced, resumes as a guest, and still holds its lock',
     async () => {
       const owner = await peer(CLIENT);
       const guest = await member();
@@ -197,9 +197,9 @@ describe('an owner that was stopped', () => {
       owner.kill('SIGCONT');
       await becomes(owner, 'guest');
       expect(await owner.ask('held')).toBe(held);
-      expect(await owner.ask('put afterwards')).toMatch(/^acknowledged /);
+      expect(await owner.ask('put afterward')).toMatch(/^acknowledged /);
       const there = await versions(guest);
-      expect(there.has('afterwards') && there.has('while-it-stands')).toBe(true);
+      expect(there.has('afterward') && there.has('while-it-stands')).toBe(true);
     },
     TEST_MS_MAX,
   );
@@ -321,7 +321,7 @@ describe('an owner with a blocked event loop', () => {
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
       // The first reading of the clock sets the deadline.
       using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
-      // The first attempt fails in another way, so only the last one finds that the owner does not answer.
+      // The first attempt fails for another reason, so only the last finds the owner unresponsive.
       using _connect = vi
         .spyOn(Guest, 'connect')
         .mockRejectedValueOnce(new HoldfastError('unavailable', 'the owner is busy'));

@@ -1,4 +1,7 @@
-/** Makes a backend of the machine: it expires sessions, and answers callers and followers once changes are durable. */
+/**
+ * Wraps the state machine as a `Backend`. It expires sessions, and holds back responses and stream
+ * updates until the changes are durable.
+ */
 import { toHex } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
@@ -40,7 +43,7 @@ interface Countdown {
   readonly cancel: () => void;
 }
 
-/** Readers of streams, by the session, name or prefix that they follow. */
+/** Stream readers, grouped by the session, lock name, or prefix that they follow. */
 class Followers<T> extends Map<string, Set<Mailbox<T>>> {
   join(topic: string): Mailbox<T> {
     const mailbox = new Mailbox<T>();
@@ -98,7 +101,7 @@ export class LocalBackend implements Backend {
       this.#startCountdown(session, countdown.ttlMs);
       return await this.#store.confirmRenewal?.(session);
     }
-    // The end is reported only when it is durable.
+    // Don't report that the session ended until that's durable.
     await this.#commit(() => {});
     throw sessionEnded(session);
   }
@@ -169,7 +172,7 @@ export class LocalBackend implements Backend {
     try {
       const { epoch, items } = await this.records({ prefix, limit: Number.POSITIVE_INFINITY });
       yield { epoch, isWhole: true, records: items, deleted: [] };
-      // Keys are taken and read in one step, so that no write is split.
+      // Take the changed keys and read them in one step, so an update never shows half a write.
       while (await mailbox.wait(signal)) {
         const update = await this.#commit(
           () => mailbox.failure ?? this.#readChanged(mailbox.take()),
@@ -189,7 +192,9 @@ export class LocalBackend implements Backend {
   beginEpoch(request: EpochRequest): Promise<Status> {
     return this.#commit(() => {
       if (this.#machine.beginEpoch(request, toHex(this.#random.bytes(8)))) {
-        this.#failFollowers(new HoldfastError('unavailable', 'a new epoch has begun'));
+        this.#failFollowers(
+          new HoldfastError('unavailable', 'The lock backend started a new epoch.'),
+        );
       }
       return this.#machine.status();
     });
@@ -206,7 +211,7 @@ export class LocalBackend implements Backend {
     return this.close();
   }
 
-  /** Reads come this way too, because the machine is ahead of the disk. */
+  /** Reads also go through a commit, because the in-memory state can be ahead of the disk. */
   #commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T> {
     return this.#isClosed
       ? Promise.reject(backendClosed())
@@ -217,7 +222,7 @@ export class LocalBackend implements Backend {
     if (this.#isClosed) return;
     this.#countdowns.get(session)?.cancel();
     const untilMs = this.#clock.now() + leftMs;
-    // A store that has failed reports that to its callers.
+    // The error can be ignored here, because a failed store reports it to its other callers.
     const cancel = this.#clock.wakeAt(untilMs, () => void this.end(session).catch(() => {}), true);
     this.#countdowns.set(session, { ttlMs, untilMs, cancel });
   }

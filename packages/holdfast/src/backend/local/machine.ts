@@ -1,6 +1,7 @@
 /**
- * The rules of the contract as a pure machine: no promises, timers or I/O. `memory:` and directories run it, and every
- * other backend is compared with it. Its owner decides when a session has expired.
+ * The backend contract as a pure state machine, with no promises, timers, or I/O. The memory and
+ * directory backends run it directly, and every other backend is tested against it. The caller
+ * decides when sessions expire.
  */
 import { utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
@@ -26,7 +27,7 @@ import type {
 } from '../contract.ts';
 import type { Counters, LocalSessionRequest, Place, Saved, SessionRow, Tables } from './tables.ts';
 
-/** What followers must hear of, once it is durable. */
+/** A change that followers must be told about once it's durable. */
 export type Event =
   | { readonly type: 'notice'; readonly session: SessionId; readonly notice: Notice }
   | { readonly type: 'holders'; readonly name: string }
@@ -38,7 +39,7 @@ interface SessionState {
   readonly ephemeralKeys: Set<string>;
 }
 
-/** Both maps are by token, oldest first. All holders are older than all waiters. */
+/** Both maps are keyed by token, oldest first. Every holder is older than every waiter. */
 interface QueueState {
   readonly holders: Map<number, Place>;
   readonly waiters: Map<number, Place>;
@@ -49,9 +50,9 @@ const NOT_HELD: Result = { type: 'not-held' };
 export const NO_SPACE = {
   type: 'rejected',
   code: 'no-space',
-  message: 'the store is full: release locks, delete records, or make room on the disk',
+  message: 'The store is full. Release locks, delete records, or free up disk space.',
 } as const;
-/** A full store still opens sessions, because deletes need one. This bounds the room that they take. */
+/** A full store still opens sessions, because deletes need one. This caps the space they use. */
 const EMPTY_SESSIONS_MAX = 128;
 
 export class Machine {
@@ -102,7 +103,7 @@ export class Machine {
     this.#tables.deleteSession(id);
   }
 
-  /** Returns `undefined` for a session that has ended, and for an unexpected number. */
+  /** Returns `undefined` if the session is gone or the batch number is out of sequence. */
   apply({ session: id, number, operations }: Batch, wallMs: number): readonly Result[] | undefined {
     if (!this.isLive(id)) return undefined;
     const session = this.#session(id);
@@ -116,7 +117,7 @@ export class Machine {
     return row.results;
   }
 
-  /** Returns `undefined` for a session that has ended. */
+  /** Returns `undefined` if the session is gone. */
   notices(id: SessionId): Notice[] | undefined {
     return this.isLive(id)
       ? noticesOf([...this.#session(id).lockRequests.values()].flat())
@@ -156,7 +157,7 @@ export class Machine {
     return { backendId, epoch, lastToken };
   }
 
-  /** Returns whether it has begun. */
+  /** Returns whether a new epoch was started. */
   beginEpoch({ after, above, backendId }: EpochRequest, epoch: string): boolean {
     const counters = this.#counters;
     if (after !== counters.epoch) return false;
@@ -171,7 +172,10 @@ export class Machine {
     return true;
   }
 
-  /** A record may also become shorter. Unlike a change of equal length, that cannot go on until the disk's reserve is used up. */
+  /**
+   * Returns whether a full store must reject the operation. Shrinking a record is allowed.
+   * Rewriting it at the same size isn't, because that could repeat until the disk reserve runs out.
+   */
   #needsRoom(operation: Operation): boolean {
     if (operation.type !== 'write')
       return operation.type !== 'release' && operation.type !== 'break';
@@ -289,7 +293,7 @@ export class Machine {
     this.#tables.deleteRecord(key);
   }
 
-  /** A record that is replaced no longer ends with the session that wrote it. */
+  /** Detaches a record from the session that wrote it, if any, and reports the change. */
   #beforeChange(key: string): void {
     const owner = this.#tables.getRecord(key)?.session;
     if (owner !== undefined) this.#session(owner).ephemeralKeys.delete(key);
@@ -301,7 +305,9 @@ export class Machine {
     return !queue || (queue.waiters.size === 0 && fits(mode, queue));
   }
 
-  /** Grants the name to the oldest waiters, as far as they fit. */
+  /**
+   * Removes a request from its queue, and grants the lock to as many of the oldest waiters as fit.
+   */
   #leaveQueue({ name, token }: Place, wallMs: number): void {
     const queue = this.#queues.get(name)!;
     if (queue.holders.delete(token)) this.#onEvent({ type: 'holders', name });
@@ -340,7 +346,10 @@ export class Machine {
     return place?.generation === generation ? place : undefined;
   }
 
-  /** A holder of an older epoch may have been replaced in the part that was lost. */
+  /**
+   * Like `#find`, but ignores holders from older epochs, which may have been replaced in the data
+   * that was lost.
+   */
   #findLive(hold: Hold): Place | undefined {
     const place = this.#find(hold);
     return place && this.isLive(place.session) ? place : undefined;
@@ -367,7 +376,7 @@ export class Machine {
     return Array.from(places?.values() ?? [], (place) => {
       const { token, generation, session, mode, slot, value, sinceMs, heldSinceMs } = place;
       const { by } = this.#session(session).row;
-      // A spread at the start would be many times slower on Node.js 20.
+      // Putting the spread first would be many times slower on Node.js 20.
       return { token, generation, session, mode, slot, value, sinceMs, heldSinceMs, ...by };
     });
   }
@@ -379,7 +388,10 @@ export class Machine {
   }
 }
 
-/** Whether a lock request can hold the name beside its holders, which all have the same kind of mode. */
+/**
+ * Returns whether a request can share the lock with its current holders. They all have the same
+ * kind of mode, so checking the first is enough.
+ */
 function fits(mode: Mode, { holders }: QueueState): boolean {
   const [first] = holders.values();
   if (!first) return true;

@@ -1,4 +1,7 @@
-/** Where the machine keeps its data. It holds sessions and queues in memory, and saves each change of them here. */
+/**
+ * The state machine's storage interface. The machine keeps sessions and queues in memory, and
+ * writes every change through to these tables.
+ */
 import type { Token } from '../../model/token.ts';
 import type {
   LockRequestId,
@@ -19,19 +22,19 @@ export interface Counters {
 }
 
 export interface LocalSessionRequest extends SessionRequest {
-  /** Tells the owner of a directory with which process the session ends. */
+  /** Identifies the opening process, so a directory's owner can end the session if it dies. */
   readonly opener?: string | undefined;
 }
 
 export interface SessionRow extends Omit<LocalSessionRequest, 'namespace'> {
   readonly id: SessionId;
   readonly epoch: string;
-  /** The number and the results of the last batch. */
+  /** The last batch's number and results. */
   number: number;
   results: readonly Result[];
 }
 
-/** A lock request in one of its queues. Session, id and name identify it. */
+/** A lock request's entry in one queue, identified by session, ID, and lock name. */
 export interface Place {
   readonly session: SessionId;
   readonly id: LockRequestId;
@@ -48,11 +51,11 @@ export interface Place {
 }
 
 export interface RecordRow extends StoredRecord {
-  /** The session with which it ends. */
+  /** For an ephemeral record, the session that it expires with. */
   readonly session?: SessionId | undefined;
 }
 
-/** What a machine starts from. */
+/** The saved state that a state machine starts from. */
 export interface Saved {
   readonly counters: Counters;
   readonly sessions: readonly SessionRow[];
@@ -61,7 +64,7 @@ export interface Saved {
 }
 
 export interface Tables {
-  /** The machine then refuses all that needs more room. */
+  /** While true, the state machine rejects any operation that needs more space. */
   readonly isFull: boolean;
   saveCounters(counters: Counters): void;
   saveSession(session: SessionRow): void;
@@ -76,13 +79,14 @@ export interface Tables {
 
 export interface LocalStore {
   /**
-   * Runs `callback` as one atomic step. Resolves when its changes, and all earlier ones, are durable. An exception from
-   * `callback` stops the store. `operations` are those that it will apply, so that the store can make room.
+   * Runs `callback` as one atomic step, and resolves once its changes and all earlier changes are
+   * durable. If `callback` throws, the store stops. Pass the `operations` that the callback will
+   * apply, so the store can reserve space for them.
    */
   commit<T>(callback: () => T, operations?: readonly Operation[]): Promise<T>;
-  /** Resolves when no later owner of the store can end the session before a whole TTL from now. */
+  /** Resolves once any future owner of the store will give the session a full TTL from now. */
   confirmRenewal?(session: SessionId): Promise<void>;
-  /** The time that a saved session had left when the store was opened. By default its TTL. */
+  /** Returns how much time a saved session had left when the store opened. Defaults to its TTL. */
   leftMs?(session: SessionId): number;
   close(): Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** Faults that only PostgreSQL has, and its views. */
+/** Tests PostgreSQL-specific failures, and the backend's SQL views. */
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import {
@@ -170,7 +170,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     await killing;
   });
 
-  test('retries do not use up the connections while the synchronous standby is away', async () => {
+  test('retries do not use up the connections while the synchronous standby is down', async () => {
     const server = await startPostgres();
     onTestFinished(() => server.stop());
     const client = await startClient(server.url, { ttl: '1s' });

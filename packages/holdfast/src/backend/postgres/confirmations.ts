@@ -1,14 +1,16 @@
 /**
- * Turns notifications into notices. Notifications can be forged: any role may notify, and a role that can read the
- * tables knows the channels and any stored secret. So a notification only names a lock request, and the client reads the state
- * of that lock request.
+ * Verifies PostgreSQL notifications and turns them into notices.
+ *
+ * Notifications can be forged, because any role can send one, and a role that can read the tables
+ * knows the channel names and any secret we might store. A notification therefore only identifies a
+ * lock request, and the client reads that request's real state from the database.
  */
 import { parseObject } from '../../base/text.ts';
 import type { LockRequestId, Notice, SessionId } from '../contract.ts';
 import type { Address } from '../database/protocol.ts';
 import type { Subscriptions } from '../database/subscriptions.ts';
 
-/** If more lock requests wait for their read, the session reads all of its lock requests. */
+/** If more requests than this await confirmation, the session rereads all its requests instead. */
 const PENDING_MAX = 1_000;
 
 type Read = (session: SessionId, ids: readonly LockRequestId[]) => Promise<Notice[]>;
@@ -16,7 +18,7 @@ type Read = (session: SessionId, ids: readonly LockRequestId[]) => Promise<Notic
 export class Confirmations {
   readonly #subscriptions: Subscriptions;
   readonly #read: Read;
-  /** For each session with a read on its way, the lock requests for its next read. */
+  /** For each session with a read in flight, the lock requests to include in its next read. */
   readonly #pending = new Map<SessionId, LockRequestId[]>();
 
   constructor(subscriptions: Subscriptions, read: Read) {

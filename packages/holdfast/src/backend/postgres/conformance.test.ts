@@ -4,7 +4,7 @@ import { backendSuite } from '../../testing/backend/suite.ts';
 import type { Backend } from '../contract.ts';
 import { open } from './open.ts';
 
-/** Fails as a full disk does, for all that adds data. */
+/** Simulates a full disk by failing anything that adds data. */
 const fillSql = (schema: string): string => `
   create function ${schema}.fail() returns trigger language plpgsql as 'begin raise disk_full; end';
   create trigger fail before insert or update of value on ${schema}.lock_request execute function ${schema}.fail();
@@ -25,7 +25,7 @@ describe.skipIf(!hasPostgres)('on a real server', () => {
     const openTwo = async (schema: string) => {
       const { url } = servers[route === 'general' ? 'direct' : route];
       const backends = await Promise.all([open(url, { schema }), open(url, { schema })]);
-      // The first request of a backend does its housekeeping, on the general path.
+      // A backend's first request runs cleanup, so it takes the general path.
       await Promise.all(backends.map((backend) => backend.status()));
       if (route === 'general') await sql(withoutShortPathSql(schema));
       return backends;

@@ -1,4 +1,7 @@
-/** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
+/**
+ * A single PostgreSQL connection that runs one query at a time. It opens on demand, and closes when
+ * it's idle or appears to be dead.
+ */
 
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -11,12 +14,15 @@ import { isConnectionUsable, toHoldfastError } from './faults.ts';
 
 const RESPONSE_MS_MAX = 5_000;
 /**
- * After a caller gives up, the server gets this long to answer before the connection is closed. A new connection is
- * expensive.
+ * Reconnecting is expensive, so after a caller gives up, the server gets this much extra time to
+ * respond before we close the connection.
  */
 const GRACE_MS = 100;
 const IDLE_MS = 10_000;
-/** If the idle timer is this late, the process was frozen. A load balancer may have dropped the connection meanwhile. */
+/**
+ * If the idle timer is this late, the process was frozen, and a load balancer may have dropped the
+ * connection in the meantime.
+ */
 const FROZEN_MS = 2_000;
 const URGENT = { group: 'urgent', member: {} };
 
@@ -25,20 +31,21 @@ export interface QueryOptions {
   /** Prepares the statement under this name. */
   readonly name?: string | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** The connection counts as dead if the query runs longer. */
+  /** If the query takes longer than this, the connection is considered dead. */
   readonly limitMs?: number | undefined;
   /**
-   * Urgent queries have a queue of their own, which alternates with that of the others. If the query ahead of an urgent
-   * one still runs when `signal` aborts, the connection counts as dead.
+   * Urgent queries wait in a separate queue that takes turns with the regular one. If the query
+   * ahead of an urgent query is still running when `signal` aborts, the connection is considered
+   * dead.
    */
   readonly isUrgent?: boolean;
 }
 
 interface Owner {
-  /** Returns whether the connection must stay open although it is idle. */
+  /** Returns whether the connection must stay open even though it's idle. */
   isNeeded(): boolean;
   onNotification(payload: string): void;
-  /** Called when the connection has ended. Notifications may have been missed, and no more will come. */
+  /** Called after a disconnect. Notifications may have been missed, and no more will arrive. */
   onDisconnect(): void;
 }
 
@@ -58,7 +65,7 @@ export class PostgresConnection {
   #running: Running | undefined;
   #isOpen = false;
   #isClosed = false;
-  /** Counts the calls of `disconnect`, so that a query which was queued before one does not connect again. */
+  /** Counts calls to `disconnect`, so that queries queued before a disconnect don't reconnect. */
   #disconnects = 0;
   #idleAtMs = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => {};
@@ -68,22 +75,22 @@ export class PostgresConnection {
     this.#clock = clock;
   }
 
-  /** The process id that the server or pooler has reported at the login. */
+  /** The process ID that the server or pooler reported at login. */
   get reportedPid(): number | undefined {
     return this.#client?.processID;
   }
 
-  /** Whether the connection has logged in, and was not lost since. */
+  /** Whether the connection is logged in and hasn't been lost. */
   get isOpen(): boolean {
     return this.#isOpen && !this.#wasFrozen;
   }
 
-  /** Logs in, unless the connection is open. */
+  /** Logs in, unless the connection is already open. */
   async open(signal?: AbortSignal): Promise<void> {
     if (!this.isOpen) await this.query('', { signal, isUrgent: true });
   }
 
-  /** Returns the column `reply` of the last statement. An empty text is not sent. */
+  /** Runs `sql` and returns the last statement's `reply` column. An empty string only connects. */
   query(sql: string, options: QueryOptions = {}): Promise<string | undefined> {
     const { signal, isUrgent } = options;
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
@@ -92,8 +99,8 @@ export class PostgresConnection {
       const ahead = isUrgent ? this.#running : undefined;
       const giveUp = (): void => {
         reject(abortError(signal!, own.isSent ? 'unknown' : 'rejected'));
-        // Only a query that was sent gets the short limit. A login keeps its own, because it may take longer than one
-        // attempt of a caller.
+        // Only shorten the timeout if a query was already sent. A login keeps its full timeout,
+        // because it may take longer than one of the caller's attempts.
         if (this.#running?.isSent && (this.#running === own || this.#running === ahead))
           this.#limit(GRACE_MS);
       };
@@ -110,7 +117,7 @@ export class PostgresConnection {
     });
   }
 
-  /** Makes the running and the queued queries fail. A later query connects again. */
+  /** Fails all running and queued queries. The next query reconnects. */
   disconnect(): void {
     this.#disconnects++;
     this.#disconnect(idleError());
@@ -163,7 +170,7 @@ export class PostgresConnection {
     if (!client.connection)
       throw new HoldfastError(
         'unsupported',
-        'pg-native hides the warning that a commit has not reached the standby: pass the URL, and unset NODE_PG_FORCE_NATIVE',
+        "pg-native isn't supported, because it hides PostgreSQL's warning that a commit hasn't reached the standby. Pass the database URL instead, and unset NODE_PG_FORCE_NATIVE.",
       );
     this.#client = client;
     const onEnd = (error: unknown = new Error('the connection was closed')): void => {
@@ -189,14 +196,14 @@ export class PostgresConnection {
     this.#client = undefined;
     this.#isOpen = false;
     this.#running?.reject(reason);
-    // The socket is destroyed after `end`, because `end` alone would wait for a server that may be gone.
+    // Destroy the socket too, because `end` alone would wait for a server that may be gone.
     client.end().catch(() => {});
     client.connection?.stream.destroy();
     this.owner?.onDisconnect();
   }
 
   #limit(ms: number): void {
-    this.#setTimer(ms, () => this.#disconnect(new Error('no answer came in time')));
+    this.#setTimer(ms, () => this.#disconnect(new Error('timed out waiting for a response')));
   }
 
   get #wasFrozen(): boolean {
@@ -217,5 +224,5 @@ export class PostgresConnection {
 }
 
 function idleError(): HoldfastError {
-  return new HoldfastError('unavailable', 'the idle client has closed its connection');
+  return new HoldfastError('unavailable', 'The client closed its connection because it was idle.');
 }

@@ -1,4 +1,7 @@
-/** The application cannot take the connections that its locks need, and a role that only reads cannot grant a lock. */
+/**
+ * Tests that an application can't starve its locks of connections, and that a read-only role can't
+ * forge a grant.
+ */
 import { describe, expect, test } from 'vitest';
 import {
   connectPg,
@@ -35,7 +38,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     const waiting = client.acquire('scarce/awaited');
     await sleep(systemClock, 2_000);
     await other.release();
-    await within(waiting, 'the hand-over', 2_000);
+    await within(waiting, 'the handoff', 2_000);
     expect(kept.held).toBe(true);
     await sql('alter role scarce connection limit 2');
     await expectConnections('scarce', 2);
@@ -48,7 +51,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await clock.advance(10_000);
     await expect(openSession(backend)).rejects.toMatchObject({
       code: 'unavailable',
-      message: expect.stringContaining('raise max_connections'),
+      message: expect.stringContaining('Raise max_connections'),
     });
   });
 
@@ -67,7 +70,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await expectConnections('kept', 0);
   });
 
-  test('a session that outlives its process keeps no connection', async () => {
+  test('a session that outlives its process lets its connections close', async () => {
     const clock = new ManualClock();
     await using backend = await open(await createRole('detached'), { clock });
     await openSession(backend);
@@ -92,13 +95,13 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
       const waiting = client.acquire(`${role}/awaited`);
       await sleep(systemClock, 2_000);
       await other.release();
-      await within(waiting, 'the hand-over', 2_000);
+      await within(waiting, 'the handoff', 2_000);
       expect(kept.held).toBe(true);
     },
   );
 
   test.skipIf(!hasPooler)(
-    'when transactions fill a pooler, locks survive with the direct URL or a pool of their own',
+    'when transactions fill a pooler, locks survive with the direct URL or a dedicated pool',
     async () => {
       await using pooler = await startPgBouncer(servers.direct, { poolSize: 2 });
       const urls = [servers.direct.url, pooler.url.replace(/postgres$/, 'locks'), pooler.url];
@@ -139,6 +142,6 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await sleep(systemClock, 300);
     expect([held.held, isGranted]).toEqual([true, false]);
     await held.release();
-    await within(waiting, 'the hand-over', 2_000);
+    await within(waiting, 'the handoff', 2_000);
   });
 });

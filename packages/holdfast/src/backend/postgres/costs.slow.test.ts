@@ -1,4 +1,4 @@
-/** What the backend costs the database: messages, connections and rows. */
+/** Tests the backend's load on the database, in messages, connections, and rows. */
 import { describe, expect, test } from 'vitest';
 import {
   countingPool,
@@ -59,7 +59,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
         route === 'pooled' ? ['changes', 'notices'] : [],
       );
       await grant.release();
-      await within(waiting, 'the hand-over');
+      await within(waiting, 'the handoff');
       await holder.cell('config/a').compareAndSet(0, 'x');
       await eventually(() => view.size === 1, 'the change');
     });

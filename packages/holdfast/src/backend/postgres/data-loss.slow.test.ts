@@ -1,4 +1,4 @@
-/** Failovers, dumps and snapshots: a new epoch begins, and tokens keep rising. */
+/** Tests that failovers and restores start a new epoch, and that tokens keep increasing. */
 import { execFileSync } from 'node:child_process';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
@@ -75,7 +75,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expect(await client.tryAcquire('kept')).toBeFalsy();
   });
 
-  test('tokens rise, whichever dump is restored how often', async () => {
+  test('tokens keep increasing no matter which dump is restored or how often', async () => {
     const grants = [await grantOnce()];
     const dumps = [dump()];
     for (const at of [0, 0, 1]) {
@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expectNewEpochs(grants);
   });
 
-  test('a waiting call and a view go on after a restore', async () => {
+  test('a waiting call and a view resume after a restore', async () => {
     const start = () => startClient(servers.direct.url, { ttl: '3s' });
     const [holder, other] = [await start(), await start()];
     const held = await holder.acquire('a');
@@ -103,7 +103,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await eventually(() => view.size === 1, 'the view');
   });
 
-  test('a client goes on after a restore has replaced the procedure that it had prepared', async () => {
+  test('a client keeps working after a restore replaces its prepared procedure', async () => {
     const client = await startClient(servers.direct.url);
     await client.withLock('prepared', () => {});
     restore(dump());

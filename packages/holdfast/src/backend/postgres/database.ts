@@ -1,7 +1,10 @@
 /**
- * Sends requests to PostgreSQL over two connections. The reserved connection only renews and listens. Its requests
- * expire no sessions and wait for no names, so a renewal never waits behind a batch. A session opens both connections,
- * and keeps them open. If one cannot be opened, the other carries all requests.
+ * Sends requests to PostgreSQL over two connections. The reserved connection handles only renewals
+ * and notifications. Its requests don't expire sessions or wait for lock names, so a renewal never
+ * waits behind a batch.
+ *
+ * Opening a session opens both connections and keeps them open. If one can't be opened, the other
+ * carries all requests.
  */
 import type { Clock } from '../../base/clock.ts';
 import { backendClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -34,10 +37,10 @@ import {
 import { grantsSql } from './schema.ts';
 
 const TIDY_EVERY_MS = 5_000;
-/** The backend remembers only this many recently used sessions, because it does not learn of every expiry. */
+/** How many recently used sessions to track. We need a cap, because we don't see every expiry. */
 const OWN_SESSIONS_MAX = 1_000;
 const POOLER_WARNING =
-  "PostgreSQL is behind a pooler or a proxy. If long transactions use all of a pooler's server connections, renewals wait behind them and locks are lost: give `connect` the direct URL, or a pool of its own in the pooler";
+  "PostgreSQL is behind a connection pooler or proxy. If long transactions use up the pooler's server connections, lease renewals will wait behind them and locks can be lost. Pass the direct URL to `connect`, or give Holdfast its own pool in the pooler.";
 
 type Applied = Reply<Calls['apply'][1]>;
 
@@ -145,14 +148,15 @@ export class PostgresDatabase implements Database {
 
   async #open(request: SessionRequest, options?: CallOptions): Promise<Reply<Calls['open'][1]>> {
     const own = new OwnSession(request);
-    // The connections open one after the other, because a role with one connection left may be refused both of two
-    // simultaneous logins.
+    // Open the connections one at a time. If the role has only one connection left, PostgreSQL may
+    // reject both of two simultaneous logins.
     for (const connection of [this.#main, this.#reserved])
       await this.#choose(connection, options?.signal).catch((error) =>
         Promise.reject(explainShortage(error)),
       );
     const reply = await this.#send('open', { ...request, ...own.fields }, options);
-    // A session that outlives its process, such as that of a cooldown, needs no connections unless it is renewed.
+    // A session that outlives its process, such as a cooldown's, doesn't need to keep connections
+    // open unless it's renewed.
     if (request.life === 'process') own.neededUntilMs = this.clock.now() + own.ttlMs;
     this.#own.set(reply.response.id, own);
     if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
@@ -180,8 +184,8 @@ export class PostgresDatabase implements Database {
   }
 
   /**
-   * Tries the short path of `sql/001j-plain-batches.sql`. Returns `undefined` if the batch needs the general path, or if
-   * housekeeping is due.
+   * Tries the fast path in `sql/001j-plain-batches.sql`. Returns `undefined` if the batch needs the
+   * general path or if cleanup is due.
    */
   async #applyPlain(
     own: OwnSession,
@@ -191,8 +195,8 @@ export class PostgresDatabase implements Database {
     const values = this.clock.now() < this.#tidyAtMs && own.toPlain(batch);
     if (!values) return undefined;
     const sql = `call "${this.#options.schema}".serve_plain($1, $2, $3, $4, $5, $6, null)`;
-    // The statement is prepared only on a direct connection, which has a channel. A pooler would leave it on one of its
-    // server connections.
+    // Only prepare the statement on a direct connection (one that has a channel). A pooler would
+    // leave the prepared statement behind on one of its server connections.
     const name = this.channel && 'holdfast_plain';
     const text = await this.#query(this.#main, sql, { values, name, isUrgent: true, ...options });
     if (!text) return undefined;
@@ -209,7 +213,7 @@ export class PostgresDatabase implements Database {
     return JSON.parse((await this.#query(connection, sql, options))!);
   }
 
-  /** Returns a session that this process has opened, and notes it as the most recently used. */
+  /** Returns the session if this process opened it, and marks it as the most recently used. */
   #use(session: SessionId): OwnSession | undefined {
     const own = this.#own.get(session);
     if (own && this.#own.delete(session)) this.#own.set(session, own);
@@ -256,7 +260,7 @@ export class PostgresDatabase implements Database {
     }
   }
 
-  /** Opens the usual connection of a request. If that fails and the other one is open, returns the other one. */
+  /** Opens the request's usual connection. If that fails, falls back to the other if it's open. */
   async #choose(usual: PostgresConnection, signal?: AbortSignal): Promise<PostgresConnection> {
     const other = usual === this.#main ? this.#reserved : this.#main;
     try {
@@ -269,17 +273,22 @@ export class PostgresDatabase implements Database {
   }
 
   /**
-   * Makes the error for a missing object or right transient. While a dump is restored, the parts of the schema
-   * disappear and come back one by one, and the rights come last.
+   * Turns errors about missing objects or privileges into transient errors. While a dump is being
+   * restored, the schema's objects disappear and come back one at a time, and privileges come back
+   * last.
    */
   #allowForRestore(error: HoldfastError): HoldfastError {
     const { code, message, outcome, cause } = error;
     if (code !== 'not-found' && code !== 'permission-denied') return error;
     const { schema, role } = this.#options;
     const advice = code === 'not-found' ? '' : ` If not, run: ${grantsSql(schema, role)}`;
-    return new HoldfastError('unavailable', `${message}. Is it being restored?${advice}`, {
-      outcome,
-      cause,
-    });
+    return new HoldfastError(
+      'unavailable',
+      `${message}. Is the database being restored?${advice}`,
+      {
+        outcome,
+        cause,
+      },
+    );
   }
 }

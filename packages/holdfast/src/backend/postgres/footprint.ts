@@ -1,10 +1,10 @@
 /**
- * Lists the names and keys that a batch must lock in the database. Existing lock requests are listed by id, and the database
- * looks up their names.
+ * Lists the lock names and record keys that a batch has to lock in the database. Existing lock
+ * requests are listed by ID, and the database looks up their names.
  */
 import type { LockRequestId, Operation } from '../contract.ts';
 
-/** The default of PostgreSQL's `max_locks_per_transaction`. */
+/** Matches PostgreSQL's default for `max_locks_per_transaction`. */
 const REQUESTED_NAMES_MAX = 64;
 
 interface Footprint {
@@ -38,7 +38,10 @@ export function findFootprint(operations: readonly Operation[]): Footprint {
   return { names, keys, ids };
 }
 
-/** How many of the operations fit into a batch. Each requested name takes a place in the server's shared lock table. */
+/**
+ * Returns how many of the operations fit in one batch. Batches are limited because each requested
+ * name uses an entry in the server's shared lock table.
+ */
 export function limitRequestedNames(operations: readonly Operation[]): number {
   let names = 0;
   for (const [at, operation] of operations.entries()) {

@@ -38,7 +38,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     'a schema with a foreign table "%s" is left alone',
     async (name) => {
       await sql(`create schema ${name}; create table ${name}.${name} as select 1 as x`);
-      await expect(use(servers.direct.url, name)).rejects.toThrow('choose another one');
+      await expect(use(servers.direct.url, name)).rejects.toThrow('Choose a different one');
       expect(await sql(`select tablename from pg_tables where schemaname = '${name}'`)).toBe(name);
     },
   );

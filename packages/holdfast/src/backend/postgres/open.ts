@@ -1,4 +1,4 @@
-/** Opens the backend on the database of a URL, or of a pool of `pg`. */
+/** Opens the PostgreSQL backend from a URL or a `pg` pool. */
 import { toHex } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
@@ -15,15 +15,24 @@ import { PostgresDatabase } from './database.ts';
 import { checkSchema, prepare } from './schema.ts';
 
 export interface PostgresOptions {
-  /** The schema of the tables. It is created if it is missing. @default 'holdfast' */
+  /** The schema for the lock tables. It's created if it doesn't exist. @default 'holdfast' */
   readonly schema?: string | undefined;
-  /** With false, a missing schema is the error `not-found`, and an older one is not upgraded. @default true */
+  /**
+   * Whether to create and upgrade the schema automatically. If false, a missing schema throws
+   * `not-found`, and an outdated schema throws `unsupported`.
+   * @default true
+   */
   readonly create?: boolean | undefined;
-  /** Behind a pooler: the longest pause between two polls of a client that waits. @default 250 */
+  /**
+   * Maximum time between polls while waiting for a lock behind a connection pooler. @default 250
+   */
   readonly pollInterval?: Duration | undefined;
-  /** Accept a server with `fsync` off, which can lose acknowledged changes. For development and tests. It can also be in the URL. */
+  /**
+   * Accept a server that has `fsync` turned off. Such a server can lose acknowledged changes, so
+   * use this only in development and tests. You can also add `?allowUnsafe=true` to the URL.
+   */
   readonly allowUnsafe?: boolean | undefined;
-  /** Aborts the opening of the backend. */
+  /** Cancels opening the backend. */
   readonly signal?: AbortSignal | undefined;
   /** @internal */
   readonly clock?: Clock | undefined;
@@ -76,9 +85,9 @@ async function connectByUrl(connectionString: string): Promise<Connector> {
       try {
         return new Client({ connectionString, keepAlive: true, application_name: 'holdfast' });
       } catch (error) {
-        // The error has no `cause`, because that may contain the password.
+        // Don't attach the original error as `cause`, because it may contain the password.
         throw invalidArgument(
-          `cannot use the PostgreSQL URL (${errorMessage(error)}): check the files that it names, and percent-encode / # ? and % in a password`,
+          `Can't use the PostgreSQL URL (${errorMessage(error)}). Check any files that it refers to, and percent-encode / # ? and % in the password.`,
         );
       }
     },

@@ -1,5 +1,5 @@
 /**
- * The state of a session that this process has opened, and the client's side of the short path in
+ * Tracks a session that this process opened, and implements the client side of the fast path in
  * `sql/001j-plain-batches.sql`.
  */
 import type {
@@ -13,10 +13,10 @@ import type {
 } from '../contract.ts';
 
 export const LOCK_MS_MAX = 1_000;
-/** The number of characters of a name that a notification carries. Longer names do not take the short path. */
+/** How many characters of a lock name fit in a notification. Longer names skip the fast path. */
 export const TOPIC_LENGTH = 256;
 
-/** The answer of `serve_plain`. */
+/** The response from `serve_plain`. */
 export interface PlainResponse {
   readonly tokens: readonly number[];
   readonly notices: Notice[];
@@ -26,35 +26,36 @@ export interface PlainResponse {
 
 export class OwnSession {
   readonly ttlMs: number;
-  /** The session needs its connections until this time, unless it is renewed. */
+  /** The connections must stay open until this time. Each renewal extends it. */
   neededUntilMs: number = Number.NEGATIVE_INFINITY;
-  /** The longest wait for a lock in the database. */
+  /** How long a request may wait for a PostgreSQL lock. */
   readonly #lockMs: number;
-  /** The names of the lock requests that the short path can release. */
+  /** The lock name for each request that the fast path can release. */
   readonly #names = new Map<LockRequestId, string>();
-  /** The number of the last batch that was answered and flushed. */
+  /** The number of the last batch that was both acknowledged and flushed to disk. */
   #responded = 0;
   /**
-   * The batches that were answered without a flush since `#responded`: the number of the last one, and the lock requests that
-   * they released.
+   * Summarizes the batches since `#responded` that were acknowledged without a flush: the latest
+   * batch number, and the lock requests that those batches released.
    */
   #unflushed: { number: number; readonly ids: LockRequestId[] } | undefined;
 
   constructor({ ttlMs }: SessionRequest) {
     this.ttlMs = ttlMs;
-    // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
+    // The client retries after a quarter of the TTL, so the first attempt must stop waiting sooner.
     this.#lockMs = Math.ceil(Math.min(LOCK_MS_MAX, ttlMs / 5));
   }
 
   /**
-   * The fields that each request of the general path carries. The database learns from them whether it has lost
-   * batches.
+   * Fields sent with every request on the general path, so the database can detect lost batches.
    */
   get fields(): object {
     return { lockMs: this.#lockMs, responded: this.#responded, unflushed: this.#unflushed };
   }
 
-  /** The arguments of `serve_plain`, if the batch is plain. */
+  /**
+   * Returns the arguments for `serve_plain`, or `undefined` if the batch can't use the fast path.
+   */
   toPlain({ session, number, operations }: Batch): unknown[] | undefined {
     let kinds = '';
     const ids: LockRequestId[] = [];
@@ -72,7 +73,7 @@ export class OwnSession {
     return kinds ? [session, number, this.#lockMs, kinds, ids, names] : undefined;
   }
 
-  /** Records the answer to a batch. A second answer to the same batch changes nothing. */
+  /** Records a batch's response. Duplicate responses are ignored. */
   noteResponse(
     { number, operations }: Batch,
     results: readonly Result[],

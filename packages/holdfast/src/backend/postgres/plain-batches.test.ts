@@ -1,4 +1,4 @@
-/** The short path: what it flushes, what a crash can undo, and when it leaves a batch to the general path. */
+/** Tests the fast path: what it flushes, what a crash can undo, and when it falls back. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import {
   connectPg,
@@ -71,7 +71,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     await locker.withLock('prepared', () => {}, { waitTimeout: '2s' });
   });
 
-  test('tokens follow the clock, also after a loss of data that is not detected', async () => {
+  test('tokens follow the clock, even after undetected data loss', async () => {
     await using backend = await open(servers.direct.url, { schema: 'clock' });
     const session = await openSession(backend);
     await session.apply(lockRequest(1, 'a'));
@@ -81,7 +81,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect((result as { token: number }).token).toBeGreaterThan(present);
   });
 
-  test('a session that is overdue, or of an earlier epoch, gets no lock', async () => {
+  test('never grants a lock to an expired session or one from an earlier epoch', async () => {
     await using backend = await open(servers.direct.url, { schema: 'ended' });
     for (const change of [`deadline set expires = now()`, `meta set incarnation = ''`]) {
       const session = await openSession(backend);

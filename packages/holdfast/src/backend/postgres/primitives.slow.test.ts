@@ -10,7 +10,7 @@ import { open } from './open.ts';
 
 /** Long enough that no session is lost on a busy machine. */
 const TTL_MS = 3_000;
-/** Groups that begin a new epoch, so each of their cases has a schema of its own. */
+/** These groups start a new epoch, so each of their cases gets its own schema. */
 const ALONE = /restored|epoch/;
 
 describe.skipIf(!hasPostgres)('primitives on PostgreSQL', () => {

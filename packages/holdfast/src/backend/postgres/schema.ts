@@ -1,4 +1,4 @@
-/** Creates or upgrades the schema, and checks that a database can serve as backend. */
+/** Checks that a database is suitable as a lock backend, and creates or upgrades the schema. */
 
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { sqlState } from '../../postgres/driver.ts';
@@ -25,7 +25,7 @@ interface Facts {
   readonly version: number;
   readonly isDurable: boolean;
   readonly encoding: string;
-  /** Both are quoted for SQL. */
+  /** `role` and `database` are both quoted for SQL. */
   readonly role: string;
   readonly database: string;
   readonly hasSchema: boolean;
@@ -42,17 +42,17 @@ interface Preparation {
   readonly signal: AbortSignal | undefined;
 }
 
-/** SQL expressions for the name of a new schema's owner, and for the names of further roles that may use it. */
+/** SQL expressions for the role that will own a new schema, and other roles that may use it. */
 interface RolesSql {
   readonly owner?: string;
   readonly apps?: string;
 }
 
-/** Errors: `invalid-argument`. */
+/** Returns the schema name, or throws `invalid-argument` if it isn't valid. */
 export function checkSchema(name: string): string {
   if (/^[a-z_][a-z0-9_]{0,62}$/.test(name) && !name.startsWith('pg_')) return name;
   throw invalidArgument(
-    `"${name.slice(0, 70)}" cannot be a schema: lower-case letters, digits and _, at most 63`,
+    `"${name.slice(0, 70)}" isn't a valid schema name. Use up to 63 lowercase letters, digits, and underscores, and don't start with a digit or "pg_".`,
   );
 }
 
@@ -62,8 +62,8 @@ export function backendSchema(name: string): Schema {
 }
 
 /**
- * One attempt to create or upgrade the schema, with the errors of `stepsSql`. Roles that
- * could use the schema before can also use its new objects.
+ * Returns SQL that makes one attempt to create or upgrade the schema. See `stepsSql` for the errors
+ * it can raise. Roles that could already use the schema get access to its new objects too.
  */
 export function tryInstallSql(schema: string, roles: RolesSql = {}): string {
   const { owner = 'null', apps = `'{}'` } = roles;
@@ -81,7 +81,7 @@ export function tryInstallSql(schema: string, roles: RolesSql = {}): string {
   return stepsSql(backendSchema(schema), { ownerSql: owner, rightsSql });
 }
 
-/** The statements that let a role use a schema that it does not own. */
+/** Returns the statements that let a role use a schema it doesn't own. */
 export function grantsSql(schema: string, role: string): string {
   return [
     `GRANT USAGE ON SCHEMA "${schema}" TO ${role};`,
@@ -95,7 +95,11 @@ interface Prepared {
   readonly role: string;
 }
 
-/** Errors: `unsupported`, `permission-denied`, `deadline-exceeded`, and those of the connection. */
+/**
+ * Checks the server and sets up the schema. Throws `unsupported`, `permission-denied`,
+ * `deadline-exceeded`, or a connection error. With `create: false`, a missing schema throws
+ * `not-found`.
+ */
 export function prepare(
   connection: PostgresConnection,
   preparation: Preparation,
@@ -116,12 +120,12 @@ async function tryPrepare(
   ensureNotLookalike(product);
   ensureNotPglite(product);
   const facts: Facts = JSON.parse((await run(factsSql(schema)))!);
-  // A pooler makes up the process id that it reports at the login.
+  // A pooler reports a made-up process ID at login, so the IDs only match on a direct connection.
   const isDirect = facts.pid === connection.reportedPid;
   if (!create && facts.schemaVersion === null)
     throw new HoldfastError(
       'not-found',
-      `the database ${facts.database} keeps no locks: it has no schema ${schema}`,
+      `Database ${facts.database} isn't set up as a lock backend, because it has no schema ${schema}. Check the URL and the schema name.`,
     );
   checkServer(facts, allowUnsafe);
   const age = compareVersion(backendSchema(schema), facts.schemaVersion);
@@ -129,7 +133,7 @@ async function tryPrepare(
   if (age === 'older') {
     if (!create)
       throw unsupported(
-        `the schema ${schema} is older than this version: use that of your application`,
+        `Schema ${schema} is older than this version of Holdfast. Use the same Holdfast version as your application.`,
       );
     await run(tryInstallSql(schema), CREATION_MS_MAX).catch((error: HoldfastError) => {
       throw explainFailedSteps(error, facts, schema);
@@ -139,8 +143,8 @@ async function tryPrepare(
 }
 
 /**
- * Reads only the catalogue, which needs no rights. The schema comes from the same snapshot as its version, because another
- * process may be creating both.
+ * Returns a query that only reads the system catalog, so it doesn't need any privileges. It reads
+ * the schema and its version in one snapshot, because another process may be creating them.
  */
 function factsSql(schema: string): string {
   return `select json_build_object('pid', pg_backend_pid(), 'version', current_setting('server_version_num')::int,
@@ -158,7 +162,8 @@ function factsSql(schema: string): string {
 }
 
 function checkServer({ version, isDurable, encoding }: Facts, allowUnsafe: boolean): void {
-  if (version < 130_000) throw unsupported('this PostgreSQL is too old: use 13 or newer');
+  if (version < 130_000)
+    throw unsupported('This PostgreSQL version is too old. The lock backend requires 13 or newer.');
   requireUtf8(encoding);
   if (!isDurable && !allowUnsafe)
     throw notDurableError('{ backend: { allowUnsafe: true } } (or ?allowUnsafe=true in the URL)');
@@ -172,7 +177,7 @@ function checkRights(facts: Facts, schema: string): void {
     ? `USAGE, CREATE ON SCHEMA "${schema}"`
     : `CREATE ON DATABASE ${database}`;
   const grants = hasTables ? grantsSql(schema, role) : `GRANT ${toCreate} TO ${role};`;
-  const text = `the role ${role} may not ${hasTables ? 'use' : 'set up'} the schema ${schema}. Let an administrator run: ${grants}`;
+  const text = `Role ${role} doesn't have permission to ${hasTables ? 'use' : 'set up'} schema ${schema}. Ask an administrator to run: ${grants}`;
   throw new HoldfastError('permission-denied', text);
 }
 
@@ -181,12 +186,12 @@ function explainFailedSteps(error: HoldfastError, facts: Facts, schema: string):
   if (!facts.schemaVersion) {
     if (!/^42(P07|710|723)$/.test(sqlState(cause) ?? '')) return error;
     return unsupported(
-      `the schema ${schema} has other contents (${errorMessage(cause)}): choose another one with the option "schema", or wait if it is being restored`,
+      `Schema ${schema} already contains conflicting objects (${errorMessage(cause)}). Choose a different one with the "schema" option, or wait if it's being restored.`,
     );
   }
   if (error.code !== 'permission-denied') return error;
   const option = schema === 'holdfast' ? '' : ` --schema ${schema}`;
-  const text = `the schema ${schema} is older than this version, and the role ${facts.role} may not upgrade it: run the output of \`holdfast sql${option}\` as a migration`;
+  const text = `Schema ${schema} is older than this version of Holdfast, and role ${facts.role} doesn't have permission to upgrade it. Run the output of \`holdfast sql${option}\` as a migration.`;
   return new HoldfastError('permission-denied', text, { cause });
 }
 

@@ -1,4 +1,4 @@
-/** Lock requests beside a transaction that holds their name with `hold_names`. */
+/** Tests lock requests that compete with a transaction holding the same lock via `hold_names`. */
 import type pg from 'pg';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { runCommand } from '../../../../../test/support/commands.ts';
@@ -22,7 +22,7 @@ import type { RequestOperation } from '../contract.ts';
 import { open } from './open.ts';
 
 const IDLE_MS = 600;
-/** The first takes the short path, and all others the general one. */
+/** The first takes the fast path, and the rest take the general path. */
 const KINDS: Readonly<Record<string, (name: string) => Partial<RequestOperation>>> = {
   exclusive: () => ({}),
   candidate: () => ({ value: 'me' }),
@@ -31,7 +31,7 @@ const KINDS: Readonly<Record<string, (name: string) => Partial<RequestOperation>
   'multi-name': (name) => ({ names: [`${name}/other`, name] }),
 };
 
-/** The parts of a client of `pg` that send single messages of the protocol. */
+/** The `pg` client internals that send individual protocol messages. */
 interface Wire {
   parse(query: { text: string }): void;
   flush(): void;
@@ -70,7 +70,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     );
 
   describe.each(Object.keys(KINDS))('and a lock request that is %s', (kind) => {
-    test('a try is busy, also when it is repeated after the commit', async () => {
+    test('a non-waiting request returns busy, even when it is resent after the commit', async () => {
       await using backend = await open(servers.direct.url);
       const session = await openSession(backend);
       const { name, tx } = await hold();
@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
             if (isHeld) return;
           }
         })();
-        // By now the stream has made its first read, so only the answer can make it poll.
+        // The stream has already made its first read, so only the response can make it poll.
         await sleep(systemClock, 200);
         const operation = lockRequest(1, name, KINDS[kind]!(name));
         const results = await session.apply(operation);

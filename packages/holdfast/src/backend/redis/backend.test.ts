@@ -106,7 +106,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await changes.return?.();
   });
 
-  test('a follower gets one snapshot of more records than one call reads, also after it fell behind', async () => {
+  test('a follower gets a consistent snapshot across several pages, even after falling behind', async () => {
     const fill = (count: number) =>
       times(count / 100, (i) =>
         locks.transact((tx) => {
@@ -138,7 +138,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     }
   });
 
-  test('a holder keeps its lock when its connection falls silent', async () => {
+  test('a holder keeps its lock when its connection stops responding', async () => {
     await using proxy = await startProxy(server.port);
     await using far = await join(`redis://127.0.0.1:${proxy.port}`, '3s');
     const grant = await far.acquire('a');
@@ -159,7 +159,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
       const before = await server.command('DUMP', key);
       await expect(connect(`${server.url}?prefix=own`)).rejects.toMatchObject({
         code: 'unsupported',
-        message: expect.stringContaining('another prefix'),
+        message: expect.stringContaining('a different prefix'),
       });
       expect([await server.command('KEYS', '{own}*'), await server.command('DUMP', key)]).toEqual([
         [key],
@@ -173,7 +173,12 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     const url = `redis://app:secret@127.0.0.1:${server.port}`;
     const error = await join(url).catch((thrown) => thrown);
     expect(error.code).toBe('permission-denied');
-    await server.command('ACL', 'SETUSER', 'app', ...error.message.split('needs: ')[1].split(' '));
+    await server.command(
+      'ACL',
+      'SETUSER',
+      'app',
+      ...error.message.split('ACL rules: ')[1].split(' '),
+    );
     await using app = await join(url);
     const grant = await locks.acquire('a');
     await app.acquire('a', { onWait: grant.release, waitTimeout: '4s' });
@@ -193,11 +198,11 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     const url = `redis://app:secret@127.0.0.1:${server.port}?prefix=shop&replicas=1`;
     await expect(join(url)).rejects.toMatchObject({
       code: 'permission-denied',
-      message: expect.stringMatching(`${missing}.*needs: ~{shop}:\\* &shop:\\* `),
+      message: expect.stringMatching(`${missing}.*needs these ACL rules: ~{shop}:\\* &shop:\\* `),
     });
   });
 
-  test('a server that may evict the keys is refused, also without CONFIG', async () => {
+  test('rejects a server that may evict keys, even without CONFIG', async () => {
     await server.command('ACL', 'SETUSER', ...'app on >secret ~* &* +@all -@admin'.split(' '));
     const joinWith = async (policy: string, bytes: string) => {
       await server.command('CONFIG', 'SET', 'maxmemory-policy', policy, 'maxmemory', bytes);

@@ -1,6 +1,8 @@
 /**
- * Refuses a Redis that would fail later, in the middle of the work: it may evict the keys, its scripts lack a
- * feature, or the user lacks a right. Managed services forbid `CONFIG` and `ACL`, so a script asks.
+ * Rejects an unsuitable Redis server at startup instead of letting it fail later. A server is
+ * unsuitable if it may evict our keys, if its scripts lack a feature that we need, or if the user
+ * is missing a permission. We check from a script, because managed services block `CONFIG` and
+ * `ACL`.
  */
 import { HoldfastError } from '../../model/errors.ts';
 import { checkInfo } from '../../model/redis/info.ts';
@@ -8,8 +10,9 @@ import type { Link } from './link.ts';
 import type { Names } from './names.ts';
 
 /**
- * Returns the commands that the user may not run, and the feature that scripts lack. Only Redis 7 and later can tell the
- * rights. The question fails for a command that the server has renamed, which is no matter of rights.
+ * Returns the commands that the user isn't allowed to run, and any missing scripting feature.
+ * Permissions can only be checked on Redis 7 and later. The check itself fails for a renamed
+ * command, which we ignore because it isn't a permission problem.
  */
 const CHECK = `
 local denied = {}
@@ -22,13 +25,13 @@ local lacking = not pcall(redis.call, 'TIME') and 'TIME' or not canPack and 'cms
 return { table.concat(denied, ', '), lacking }`;
 
 const REJECTIONS: Readonly<Record<string, string>> = {
-  TIME: 'scripts on this Redis cannot call TIME, so locks could not expire: allow it, or keep the locks in PostgreSQL. In place of ElastiCache Serverless, use a node-based cluster',
+  TIME: "Scripts on this Redis server can't call TIME, so locks would never expire. Allow TIME, or keep your locks in PostgreSQL. If you're on ElastiCache Serverless, use a node-based cluster instead.",
   cmsgpack:
-    'scripts on this server lack the library cmsgpack of Redis: keep the locks in Redis, Valkey or PostgreSQL',
+    "Scripts on this server don't have Redis's cmsgpack library, which Holdfast requires. Keep your locks in Redis, Valkey, or PostgreSQL instead.",
 };
 
 export const INFO_WARNING =
-  'scripts on this Redis cannot read INFO replication, so a failover or restart may go unnoticed, and a lock may then have two holders. Tokens still rise with the clock, and guards still refuse stale writes: protect data with a guard, or allow INFO';
+  "Scripts on this Redis server can't read INFO replication, so a failover or restart may go undetected and leave a lock with two holders. Fencing tokens still increase with the clock, and guards still reject stale writes. Protect your data with a guard, or allow INFO.";
 
 interface Use {
   readonly names: Names;
@@ -36,16 +39,22 @@ interface Use {
   readonly replicas: number;
 }
 
-/** Returns a warning if the eviction policy is unknown. Errors: `unsupported`, and those of the server, among them `NOPERM`. */
+/**
+ * Returns a warning if the eviction policy can't be determined. Throws `unsupported` for an
+ * unsuitable server, and passes on server errors such as `NOPERM`.
+ */
 export async function checkServer(link: Link, use: Use): Promise<string | undefined> {
   const words = ['EVAL', CHECK, '2', ...use.names.keys, JSON.stringify(listCommands(use))];
   const [denied, lacking] = (await link.send(words)) as [string, string];
-  if (denied) throw new Error(`NOPERM this user may not run ${denied} on the names of Holdfast`);
+  if (denied)
+    throw new Error(
+      `NOPERM this user isn't allowed to run ${denied} on Holdfast's keys and channels`,
+    );
   if (lacking) throw new HoldfastError('unsupported', REJECTIONS[lacking]!);
   return await checkInfo(link.send);
 }
 
-/** An example of each command that the backend or its script cannot do without. */
+/** Returns a sample invocation of every command that the backend and its script require. */
 function listCommands({ names, channel, replicas }: Use): string[][] {
   const [data, index] = names.keys;
   return [

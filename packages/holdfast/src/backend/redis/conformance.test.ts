@@ -53,7 +53,7 @@ const SETUPS = [
 const close = (backends: readonly Backend[]) =>
   Promise.all(backends.map((backend) => backend.close()));
 
-/** Only the short path reads this word of a call, the last token. It declines a batch whose token is too high. */
+/** Only the fast path reads the last-token argument, and it falls through if that's too high. */
 const SEEN_TOKEN_AT = 8;
 
 const openWithoutShortPath: typeof open = async (target, options) => {
@@ -67,7 +67,10 @@ const openWithoutShortPath: typeof open = async (target, options) => {
   return new DatabaseBackend(new RedisDatabase({ ...settings, clock: systemClock }));
 };
 
-/** The first lock request of a session is never short, and most cases have no second one. So each session begins with an extra batch. */
+/**
+ * A session's first lock request never takes the fast path, and most cases only make one. To cover
+ * the fast path, we start each session with an extra batch.
+ */
 const openForShortPath: typeof open = async (target, options) => {
   const backend = await open(target, options);
   const [openSession, apply] = [backend.open.bind(backend), backend.apply.bind(backend)];

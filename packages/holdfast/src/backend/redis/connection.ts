@@ -1,6 +1,7 @@
 /**
- * One link to Redis, with a time limit for each call. Any fault ends it for good, because the primary may have changed.
- * A NAT or a load balancer can drop a link without notice, so a quiet link is pinged while it is needed, and ended otherwise.
+ * A single Redis connection with a timeout on every call. Any failure closes it permanently,
+ * because the primary may have changed. NATs and load balancers can silently drop idle connections,
+ * so we ping an idle connection while it's needed and close it otherwise.
  */
 import { abortable, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -12,8 +13,8 @@ import type { Names } from './names.ts';
 
 const RESPONSE_MS_MAX = 5_000;
 /**
- * After a caller gives up, Redis gets this long to answer before the connection is ended. A new connection is
- * expensive.
+ * Reconnecting is expensive, so after a caller gives up, Redis gets this much extra time to respond
+ * before we close the connection.
  */
 const GRACE_MS = 250;
 const PING_AFTER_MS = 3_000;
@@ -23,14 +24,14 @@ export interface ConnectionOptions {
   readonly connector: Connector;
   readonly clock: Clock;
   readonly names: Names;
-  /** Whether to keep the link while it has no calls. */
+  /** Returns whether the connection must stay open even though it's idle. */
   isNeeded(): boolean;
 }
 
 export class RedisConnection {
   readonly #options: ConnectionOptions;
   readonly #ended = new AbortController();
-  /** The calls that have no answer yet. */
+  /** Calls that are waiting for a response. */
   readonly #calls = new LinkedList<{ dueMs: number; reject(error: unknown): void }>();
   #connecting: Promise<Link> | undefined;
   #link: Link | undefined;
@@ -48,8 +49,8 @@ export class RedisConnection {
   }
 
   /**
-   * Ends the connection if it was idle for too long, and returns whether it is open. The idle timer is not enough,
-   * because a process that was frozen can make a call before its timers fire.
+   * Closes the connection if it's been idle too long, and returns whether it's still open. The idle
+   * timer isn't enough, because a process that was frozen can make a call before its timers fire.
    */
   checkOpen(): boolean {
     if (this.#options.clock.now() >= this.#usedAtMs + IDLE_MS)
@@ -57,7 +58,7 @@ export class RedisConnection {
     return !this.ended.aborted;
   }
 
-  /** Runs `callback` on the link, and connects first if necessary. A failure of `callback` ends the connection. */
+  /** Runs `callback` on the link, connecting first if needed. A failure closes the connection. */
   async use<T>(callback: (link: Link) => Promise<T>, signal?: AbortSignal): Promise<T> {
     if (signal?.aborted) throw abortError(signal, 'rejected');
     let isSent = false;
@@ -91,7 +92,10 @@ export class RedisConnection {
     return link;
   }
 
-  /** Ends the connection if `callback` fails or takes too long. Rejects as soon as the connection ends or `signal` aborts. */
+  /**
+   * Closes the connection if `promise` rejects or times out. The returned promise rejects as soon
+   * as the connection closes or `signal` aborts.
+   */
   #limit<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T> {
     const { clock } = this.#options;
     return new Promise((resolve, reject) => {
@@ -119,7 +123,9 @@ export class RedisConnection {
     });
   }
 
-  /** Makes sure that `#check` runs at `atMs` or earlier. All calls share one timer, so an answer does not cancel it. */
+  /**
+   * Ensures that `#check` runs by `atMs`. All calls share one timer, so responses don't cancel it.
+   */
   #checkBy(atMs: number): void {
     if (atMs >= this.#checkAtMs || this.ended.aborted) return;
     this.#cancelTimer?.();
@@ -132,7 +138,7 @@ export class RedisConnection {
     const nowMs = this.#options.clock.now();
     let dueMs = Infinity;
     for (let at = this.#calls.first; at; at = at.next) dueMs = Math.min(dueMs, at.value.dueMs);
-    if (dueMs <= nowMs) this.end(new Error('no answer came in time'));
+    if (dueMs <= nowMs) this.end(new Error('timed out waiting for a response'));
     else if (dueMs < Infinity) this.#checkBy(dueMs);
     else if (this.checkOpen()) this.#keepAlive(nowMs);
   }
@@ -140,7 +146,7 @@ export class RedisConnection {
   #keepAlive(nowMs: number): void {
     const pingAtMs = this.#usedAtMs + PING_AFTER_MS;
     if (nowMs < pingAtMs) this.#checkBy(pingAtMs);
-    // On a subscribed connection, ioredis accepts `ping` only in lower case.
+    // On a subscribed connection, ioredis only accepts `ping` in lowercase.
     else if (this.#options.isNeeded()) this.use((link) => link.send(['ping'])).catch(() => {});
     else this.#checkBy(Math.min(nowMs + PING_AFTER_MS, this.#usedAtMs + IDLE_MS));
   }

@@ -1,4 +1,4 @@
-/** The two connections of the backend, when one of them fails, falls silent, or has not been used for a long time. */
+/** Tests the backend's two connections when one fails, stops responding, or sits idle. */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -47,7 +47,7 @@ async function setUp({ onTestFinished }: TestContext, driver: keyof typeof DRIVE
       database.subscriptions.add({ kind: 'holders', topic: 'a' }, subscription);
       return subscription;
     },
-    /** Gives Redis the time to answer in between. */
+    /** Gives Redis time to respond between steps. */
     async passSeconds(seconds: number) {
       for (let i = 0; i < seconds; i++) {
         clock.advance(1_000);
@@ -88,7 +88,7 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     const clock = new ManualClock();
     const connecting = createConnector(client, clock);
     clock.advance(10_000);
-    await expect(connecting).rejects.toThrow('has not become ready');
+    await expect(connecting).rejects.toThrow("wasn't ready after");
   }, 5_000);
 
   test('each survives the end of the other', async (context) => {
@@ -108,7 +108,7 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
   });
 
   test.for(['ioredis', 'node-redis'] as const)(
-    'both are kept while a stream needs them, and replaced when they fall silent: %s',
+    'both are kept while a stream needs them, and replaced when they stop responding: %s',
     async (driver, context) => {
       const { proxy, database, subscribe, passSeconds, countPings } = await setUp(context, driver);
       const listening = database.listen();

@@ -28,7 +28,7 @@ async function setUp({ onTestFinished }: TestContext) {
   return { server, proxy, keep, join };
 }
 
-/** Each prepares a loss of all later writes, and returns the function that makes it happen. */
+/** Each scenario sets up the loss of all later writes, and returns a function that triggers it. */
 const LOSSES: Record<
   string,
   (world: Awaited<ReturnType<typeof setUp>>) => Promise<() => Promise<unknown>>
@@ -67,7 +67,7 @@ const LOSSES: Record<
 
 describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data', () => {
   test.for(Object.keys(LOSSES))(
-    'after %s, the holder stops first, tokens rise, and the name stays',
+    'after %s, the holder stops first, tokens keep increasing, and the backend ID is unchanged',
     async (loss, context) => {
       const world = await setUp(context);
       const [first, second] = [await world.join(), await world.join()];
@@ -77,7 +77,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       expect(await second.tryAcquire('a')).toBeUndefined();
       await lose();
       const lostAtMs = performance.now();
-      await expect(second.tryAcquire('a')).rejects.toThrow('nothing is granted');
+      await expect(second.tryAcquire('a')).rejects.toThrow('no locks will be granted');
       const next = await second.acquire('a', { waitTimeout: 2 * TTL_MS });
       expect(performance.now() - lostAtMs).toBeGreaterThan(TTL_MS * 0.75);
       expect(old.held).toBe(false);
@@ -132,7 +132,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       await pause(TTL_MS + 1_100);
       await locks.withLock('a', () => {});
       await lose();
-      await expect(locks.tryAcquire('a')).rejects.toThrow('nothing is granted');
+      await expect(locks.tryAcquire('a')).rejects.toThrow('no locks will be granted');
     },
   );
 
@@ -141,7 +141,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     const { backend } = await join();
     const by = { holder: 'test', host: 'test', pid: 1 };
     const { id } = await backend.open({ ttlMs: 300_000, life: 'ttl', by, namespace: '' });
-    // The second lock request takes the short path.
+    // The second lock request takes the fast path.
     for (const number of [1, 2]) {
       const names = [`n${number}`];
       const lockRequest = {

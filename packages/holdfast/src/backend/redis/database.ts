@@ -1,6 +1,6 @@
 /**
- * Sends requests to the script in `lua/`. The script limits its work in each call, so one request may take several
- * calls.
+ * Sends requests to the script in `lua/`. The script caps how much it does per call, so one request
+ * may take several calls.
  */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -39,23 +39,25 @@ export interface RedisSettings {
   readonly acceptLoss: boolean;
 }
 
-/** The state of Redis in its last reply. Each request sends it back, so that the script can detect a loss of data. */
+/**
+ * The state that Redis last reported. Every request echoes it, so the script can detect data loss.
+ */
 interface Seen {
   readonly backendId: string;
   readonly epoch?: string;
   token?: number;
-  /** The time of the reply, by the clock of Redis. */
+  /** When the reply was sent, according to the Redis server's clock. */
   readonly atMs?: number;
   readonly ttlMs?: number;
 }
 
-/** A poll lists at most this many names. With more, it reads all lock requests of its session, page by page. */
+/** Maximum lock names per poll. Above this, a poll pages through all of the session's requests. */
 const POLLED_NAMES_MAX = 100;
-/** The requests that wait until the configured number of replicas has their changes. */
+/** Request types that wait for the configured number of replicas to confirm their changes. */
 const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'epoch']);
-/** After `INFO` has failed, the script does without it for this long, because Redis logs each refusal. */
+/** How long to skip `INFO` after it fails, because Redis logs every denied command. */
 const INFO_RETRY_MS = 3_600_000;
-/** Sessions can expire without a call, so only this many are remembered: those with the latest batches. */
+/** How many recently active sessions to track. We need a cap, because we don't see every expiry. */
 const SESSIONS_MAX = 4_096;
 
 export class RedisDatabase implements Database {
@@ -65,14 +67,14 @@ export class RedisDatabase implements Database {
   readonly channel: string;
   readonly #settings: RedisSettings;
   #connection: RedisConnection | undefined;
-  /** A second connection, for notifications. Each of the two survives a failure of the other. */
+  /** A second connection for notifications. The two connections fail independently. */
   #subscriber:
     | { readonly connection: RedisConnection; readonly listening: Promise<void> }
     | undefined;
   #seen: Seen;
-  /** The number of the last answered batch of each session. A renewal fails if Redis has lost that batch. */
+  /** Each session's last acknowledged batch number. Renewal fails if Redis has lost that batch. */
   readonly #lastBatches = new Map<SessionId, number>();
-  /** Undefined as long as `INFO` has never failed. */
+  /** Undefined until `INFO` fails for the first time. */
   #retryInfoAtMs: number | undefined;
   #isChecked = false;
   #isClosed = false;
@@ -93,22 +95,20 @@ export class RedisDatabase implements Database {
     if (type === 'notices') return this.#readNotices(request as Calls['notices'][0]);
     if (type === 'changes') return this.#readChanges(request as Calls['changes'][0]);
     if (!('prefix' in request)) return this.#send(type, request, signal);
-    // The client compares `after` with the prefix, because Lua would compare them by the locale of the server.
+    // Compare `after` with the prefix here, because Lua would use the server's locale.
     const { prefix, after = '', limit } = request as PrefixQuery;
     const query = { prefix, after: compareText(after, prefix) < 0 ? undefined : after, limit };
     return type === 'queues' ? this.#readQueues(query, signal) : this.#send(type, query, signal);
   }
 
   /**
-   * Checks that the server is suitable for locks, and adds its risks to `properties`. Errors: `unsupported`,
-   * `permission-denied`, and the errors of the server.
+   * Checks that the server is suitable for locks, and adds any warnings to `properties`. Throws
+   * `unsupported` or `permission-denied` if it isn't suitable, and passes on server errors.
    */
   async check(signal?: AbortSignal): Promise<Status> {
     const eviction = await this.#connect().use((link) => checkServer(link, this.#settings), signal);
     const { response } = await this.call('status', {}, { signal });
-    const warning = [this.#retryInfoAtMs && INFO_WARNING, eviction]
-      .filter(Boolean)
-      .join('. Also, ');
+    const warning = [this.#retryInfoAtMs && INFO_WARNING, eviction].filter(Boolean).join(' ');
     if (warning) this.properties = { ...this.properties, warning, warningCode: WARNING_CODE };
     this.#isChecked = true;
     return response;
@@ -145,7 +145,7 @@ export class RedisDatabase implements Database {
 
   async #subscribe(connection: RedisConnection): Promise<void> {
     const { channel, subscriptions } = this;
-    // The main connection comes first, because the server may have room for only one.
+    // Open the main connection first, in case the server only has room for one.
     await this.#connect()
       .use(async () => {})
       .catch((error) => {
@@ -155,7 +155,7 @@ export class RedisDatabase implements Database {
     await connection.use((link) =>
       link.subscribe(channel, (text) => subscriptions.onNotification(text)),
     );
-    // When this connection ends, the streams must read again, because they may have missed a notification.
+    // If this connection closes, the streams may have missed a notification and must reread.
     if (connection.ended.aborted) subscriptions.markAllStale();
     else onAbort(connection.ended, () => subscriptions.markAllStale());
   }
@@ -179,14 +179,14 @@ export class RedisDatabase implements Database {
       this.#remember(reply.seen);
       if (reply.hasInfoFailed) this.#suspendInfo();
       if (type === 'apply' && reply.response) this.#rememberBatch(request as Batch);
-      // The script has used up this call for work that was due, such as expiry, and has not served the request.
+      // The script spent this call on pending maintenance, such as expiry, so resend the request.
       if (reply.response === false) continue;
-      // A repeated batch gets only a token as its answer if its first copy took the short path.
+      // If the original batch took the fast path, the response to a retry is just the token.
       if (typeof reply.response === 'number')
         return toShortReply(request as Batch, reply.response) as Reply<T>;
       if (reply.response === null) throw sessionEnded((request as { session: SessionId }).session);
-      // The script ran out of steps before it had served all waiters. They do not know that, so this client makes the
-      // next call.
+      // The script ran out of budget before promoting all waiters. They have no way of knowing
+      // that, so it's up to this client to trigger the next call.
       if (type === 'apply' && reply.dueMs === 0) this.#send('status', {}).catch(() => {});
       return reply;
     }
@@ -219,8 +219,9 @@ export class RedisDatabase implements Database {
     const { epoch } = this.#seen;
     this.#seen = seen;
     if (!epoch || epoch === seen.epoch) return;
-    // The subscriber must reconnect. It may still be on the earlier primary, which goes on answering its pings.
-    this.#subscriber?.connection.end(new Error('a new epoch has begun'));
+    // Reconnect the subscriber. It may still be on the old primary, which keeps responding to
+    // pings.
+    this.#subscriber?.connection.end(new Error('a new epoch started'));
     this.subscriptions.markAllStale();
   }
 
@@ -255,7 +256,7 @@ export class RedisDatabase implements Database {
     }
   }
 
-  /** Reads and merges all pages of changes, because a single page is no consistent snapshot. */
+  /** Reads and merges every page of changes, because a single page isn't a consistent snapshot. */
   async #readChanges({ prefix, cursor }: Calls['changes'][0]): Promise<Reply<Calls['changes'][1]>> {
     const changes = new Map<string, StoredRecord | undefined>();
     for (let isWhole = false; ; ) {

@@ -1,28 +1,39 @@
-/** Maps the errors of Redis to ours. They have no number, so the first word counts. */
+/** Maps Redis errors to Holdfast errors. Redis has no numeric codes, so we match on the reply. */
 import { type ErrorCode, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Names } from './names.ts';
 
-/** All others may pass: a replica, a server that is loading or busy, a slot that moves, a broken connection. */
+/**
+ * Errors that aren't worth retrying, with a suggested fix. Everything else is transient, such as
+ * reaching a replica, a server that's loading or busy, a migrating slot, or a broken connection.
+ */
 const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [
     /^(NOAUTH|WRONGPASS|ERR (AUTH|invalid password))/,
     'unauthenticated',
-    '. Check the user and the password',
+    '. Check the username and password.',
   ],
-  [/^NOPERM|ACL failure|user executing the script/, 'permission-denied', '. The user needs: '],
+  [
+    /^NOPERM|ACL failure|user executing the script/,
+    'permission-denied',
+    '. The user needs these ACL rules: ',
+  ],
   [
     /^CROSSSLOT/,
     'invalid-argument',
-    '. Remove the empty hash tag {} from the keyPrefix, or give the resources of one redlock the same hash tag',
+    '. Remove the empty hash tag {} from keyPrefix, or give all resources in one redlock call the same hash tag.',
   ],
-  [/^WRONGTYPE/, 'unsupported', '. Another program uses these keys: choose another prefix'],
+  [
+    /^WRONGTYPE/,
+    'unsupported',
+    '. Another program is using these keys. Choose a different prefix.',
+  ],
   [/^UNSUITABLE/, 'unsupported', ''],
   [
     /^ERR unknown command|Unknown \w* ?command|not allowed from script/,
     'unsupported',
-    '. Holdfast needs this command: enable it, or keep the locks in another Redis or in PostgreSQL',
+    '. Holdfast needs this command. Enable it, or keep your locks in another Redis server or in PostgreSQL.',
   ],
-  [/^ERR (DB index|SELECT)/, 'invalid-argument', '. Check the number of the database'],
+  [/^ERR (DB index|SELECT)/, 'invalid-argument', '. Check the database number.'],
   [/^ERR .*user_script/, 'internal', ''],
 ];
 
@@ -33,11 +44,11 @@ export function toHoldfastError(
 ): HoldfastError {
   const outcome = isSent ? 'unknown' : 'rejected';
   if (HoldfastError.is(cause)) return withOutcome(cause, outcome);
-  // The error for a host with several addresses has only a code.
+  // If a host has several addresses, Node's connection error has a code but no message.
   const reply = errorMessage(cause) || String((cause as { code?: string }).code);
   const [, code, advice = ''] = PERMANENT.find(([pattern]) => pattern.test(reply)) ?? [];
   const rights = code === 'permission-denied' ? names.rights : '';
-  const text = `Redis ${code ? 'refused a request' : 'cannot answer now'}: ${reply.replace(/( script: \w{40}|, with args beginning).*/, '')}${advice}${rights}`;
-  // No `cause`: the errors of drivers contain the command, which may be a login.
+  const text = `Redis ${code ? 'rejected a request' : 'is unavailable'}: ${reply.replace(/( script: \w{40}|, with args beginning).*/, '')}${advice}${rights}`;
+  // Don't attach `cause`. Driver errors include the failed command, which may contain a password.
   return new HoldfastError(code ?? 'unavailable', text, { outcome });
 }

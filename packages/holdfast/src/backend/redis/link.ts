@@ -1,29 +1,32 @@
-/** What the backend needs of a driver, whichever it is and however the primary is found. */
+/** The backend's view of a Redis connection, independent of the driver and the server topology. */
 
-/** One socket to one server. It never reconnects or repeats a command, and does not keep the process running. */
+/** One socket to one server. It never reconnects, retries a command, or keeps the process alive. */
 export interface Link {
-  /** Returns what a caller must await before it sends, if anything. That wait is no silence of the server. */
+  /**
+   * If this returns a promise, await it before sending. That wait doesn't count toward the response
+   * timeout.
+   */
   whenReady?(): Promise<void> | undefined;
-  /** Commands are pipelined. An error of the server has its reply as the message, such as `NOSCRIPT …`. */
+  /** Sends a pipelined command. A server error's message is the raw reply, such as `NOSCRIPT …`. */
   send(words: readonly string[]): Promise<unknown>;
-  /** The link then serves nothing else. */
+  /** Subscribes to a channel. After that, the link can't be used for other requests. */
   subscribe(channel: string, onMessage: (text: string) => void): Promise<void>;
-  /** Closes it at once. Idempotent. */
+  /** Closes the link immediately. It's safe to call twice. */
   close(): void;
 }
 
 export interface LinkRequest {
-  /** In a cluster, it chooses the node. */
+  /** In a cluster, this key determines which node to connect to. */
   readonly key: string;
   /** Aborts the attempt. */
   readonly signal: AbortSignal;
-  /** The link has broken, or leads to a server that is no longer the primary. */
+  /** Called when the link breaks or its server is no longer the primary. */
   onEnd(error: unknown): void;
 }
 
 export interface Connector {
-  /** Makes one attempt to connect to the present primary. */
+  /** Makes one attempt to connect to the current primary. */
   (request: LinkRequest): Promise<Link>;
-  /** How long after a failover its links may still send to the previous primary. */
+  /** How long after a failover this connector's links may keep sending to the old primary. */
   readonly lagMs?: number;
 }

@@ -1,9 +1,11 @@
-/** The names that the backend uses in Redis, and the rights that a user needs for them. */
+/**
+ * The Redis key and channel names that the backend uses, and the ACL rules needed to access them.
+ */
 
 export interface Names {
-  /** The hash and the sorted set. Their hash tag puts them into one slot of a cluster. */
+  /** The hash and the sorted set. A shared hash tag keeps them in the same cluster slot. */
   readonly keys: readonly [string, string];
-  /** The channel of each process begins with this. */
+  /** The prefix for each process's notification channel. */
   readonly channelPrefix: string;
   /** Rules for `ACL SETUSER`. */
   readonly rights: string;
@@ -11,7 +13,7 @@ export interface Names {
 
 const COMMAND_RIGHTS = '+@read +@write +@scripting +@pubsub +@connection +info +time';
 
-/** `keyPrefix` is that of the user's client. */
+/** `keyPrefix` comes from the user's Redis client. */
 export function createNames(prefix: string, keyPrefix = ''): Names {
   const pattern = keyPrefix.replace(/[*?[\]\\]/g, '\\$&');
   return {

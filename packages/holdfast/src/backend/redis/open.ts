@@ -1,4 +1,4 @@
-/** Opens the backend on the Redis or Valkey of a URL, or of a client of `ioredis` or `redis`. */
+/** Opens the Redis or Valkey backend from a URL, or from an `ioredis` or `redis` client. */
 import { abortable } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -14,17 +14,35 @@ import { RedisDatabase, type RedisSettings } from './database.ts';
 import { createConnector, type RedisTarget } from './drivers/connector.ts';
 import { createNames } from './names.ts';
 
-/** The first four can also be in the query of the URL: `redis://cache?prefix=shop&replicas=1`. */
+/**
+ * Options for the Redis backend. You can also set `prefix`, `backendId`, `replicas`, and
+ * `acceptLoss` in the URL, as in `redis://cache?prefix=shop&replicas=1`.
+ */
 export interface RedisOptions {
-  /** The two keys are `{prefix}:data` and `{prefix}:index`, after the `keyPrefix` of a client. @default 'holdfast' */
+  /**
+   * The prefix for the backend's two keys, `{prefix}:data` and `{prefix}:index`. If your client has
+   * a `keyPrefix`, that comes first.
+   * @default 'holdfast'
+   */
   readonly prefix?: string | undefined;
-  /** The name by which guards tell this backend from others. Redis may forget it, so all processes must know it. @default `redis-${prefix}` */
+  /**
+   * The ID that guards use to tell this backend apart from others. Configure the same value in
+   * every process, because Redis can lose its stored copy.
+   * @default `redis-${prefix}`
+   */
   readonly backendId?: string | undefined;
-  /** Lock requests and renewals wait for so many replicas. Without them, nothing is granted. @default 0 */
+  /**
+   * How many replicas must confirm each lock request and renewal. If too few replicas are
+   * available, no locks are granted.
+   * @default 0
+   */
   readonly replicas?: number | undefined;
-  /** Allows unique names, counters, stock, cells and transactions, although Redis can forget their writes. */
+  /**
+   * Allows unique names, counters, stock, cells, and transactions, even though Redis can lose their
+   * writes.
+   */
   readonly acceptLoss?: boolean | undefined;
-  /** Aborts the opening of the backend. */
+  /** Cancels opening the backend. */
   readonly signal?: AbortSignal | undefined;
   /** @internal */
   readonly clock?: Clock | undefined;
@@ -61,7 +79,7 @@ export async function open(
     const { backendId } = await makeFirstContact(ask, { clock, random, signal, onRetry });
     if (backendId === settings.backendId) return new DatabaseBackend(database);
     throw invalidArgument(
-      `the backend in this Redis is named "${backendId}", and this process expects "${settings.backendId}". If it is the right Redis, add ?backendId=${backendId} to the URL, or rename it with holdfast store adopt. All processes must know the name, because Redis may forget it`,
+      `This Redis server has backend ID "${backendId}", but this process expects "${settings.backendId}". If it's the right server, add ?backendId=${backendId} to the URL, or change the ID with "holdfast store adopt". Every process must be configured with the ID, because Redis can lose it.`,
     );
   } catch (error) {
     database.close();
@@ -69,7 +87,7 @@ export async function open(
   }
 }
 
-/** Returns the URL without our options. Errors: `invalid-argument`. */
+/** Parses our options and strips them from the URL. Throws `invalid-argument` for a bad value. */
 export function parseSettings(
   given: string | RedisTarget,
   options: RedisOptions = {},
@@ -83,16 +101,18 @@ export function parseSettings(
     const value = (options[name] ?? query.get(name))?.toString();
     query.delete(name);
     if (value === undefined || pattern.test(value)) return value;
-    throw invalidArgument(`${name}: expected ${expected}, got ${JSON.stringify(value)}`);
+    throw invalidArgument(`${name} must be ${expected}, but got ${JSON.stringify(value)}.`);
   };
   const prefix =
-    take('prefix', /^[\w.:-]{1,58}$/, 'up to 58 letters, digits and _ . : -') ?? 'holdfast';
+    take('prefix', /^[\w.:-]{1,58}$/, '1 to 58 letters, digits, or characters from "_.:-"') ??
+    'holdfast';
   return {
     prefix,
     names: createNames(prefix, readKeyPrefix(given)),
     backendId:
-      take('backendId', /^[!-~]{1,64}$/, 'up to 64 characters of ASCII') ?? `redis-${prefix}`,
-    replicas: Number(take('replicas', /^\d{1,2}$/, 'a small whole number') ?? 0),
+      take('backendId', /^[!-~]{1,64}$/, '1 to 64 printable ASCII characters without spaces') ??
+      `redis-${prefix}`,
+    replicas: Number(take('replicas', /^\d{1,2}$/, 'an integer from 0 to 99') ?? 0),
     acceptLoss: take('acceptLoss', /^(true|false)$/, 'true or false') === 'true',
     target: query.size > 0 ? `${address}?${query}` : (address ?? given),
   };

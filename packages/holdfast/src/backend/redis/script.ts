@@ -14,9 +14,10 @@ function buildScript(callsInfo: boolean): { source: string; sha: string } {
 }
 
 /**
- * Runs the script with `words`, which are its two keys and its arguments. Returns JSON, or the token of a short batch,
- * once `replicas` replicas have the changes. If too few confirm, the error is returned, because a thrown error would
- * end a healthy connection.
+ * Runs the script with `words` (its two keys followed by its arguments), and waits for `replicas`
+ * replicas to confirm. Returns JSON, or a token if the batch took the fast path. If too few
+ * replicas confirm, the error is returned instead of thrown, because throwing would close a healthy
+ * connection.
  */
 export async function runScript(
   link: Link,
@@ -33,6 +34,6 @@ export async function runScript(
   }
   const copies = replicas && (await link.send(['WAIT', `${replicas}`, `${REPLICATION_MS_MAX}`]));
   if (Number(copies) >= replicas) return response as string | number;
-  const text = `only ${copies} of ${replicas} replicas of Redis have confirmed in time`;
+  const text = `Only ${copies} of ${replicas} Redis replicas confirmed the change before the timeout.`;
   return new HoldfastError('unavailable', text, { outcome: 'unknown' });
 }

@@ -23,7 +23,7 @@ async function join(backend: Backend, ttlMs = 60_000) {
     sent.push({ session: id, number: sent.length + 1, operations });
     return backend.apply(sent.at(-1)!);
   };
-  // The first lock request of a session is never short.
+  // A session's first lock request never takes the fast path.
   await send(lockRequest(0, `first/${id}`), { type: 'release', id: 0 });
   return { id, sent, send };
 }
@@ -38,7 +38,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
   afterEach(() => backend.close().then(server.stop));
 
   test.for([1, 2, 3])(
-    'agrees with the memory backend, also on copies of batches: seed %i',
+    'agrees with the memory backend, including for duplicate batches: seed %i',
     async (seed) => {
       const random = seededRandom(seed);
       await using model = openMemoryBackend();
@@ -122,7 +122,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     await holders.return?.();
   });
 
-  test('an evicted index is a loss, also if a short lock request has begun another', async () => {
+  test('an evicted index counts as data loss, even if the fast path recreated it', async () => {
     const { send } = await join(backend);
     const before = await backend.status();
     await server.command('DEL', '{holdfast}:index');

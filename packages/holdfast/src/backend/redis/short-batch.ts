@@ -1,8 +1,8 @@
-/** The form of a batch for the short path of the script; see `lua/0-short.lua`. */
+/** Encodes batches for the script's fast path. See `lua/0-short.lua`. */
 import type { Batch, Result } from '../contract.ts';
 
 interface ShortBatch {
-  /** Whether the lock requests of the batch wait for a name that is taken. */
+  /** Whether the batch's requests should wait if a lock is already held. */
   readonly wait: boolean;
   readonly words: readonly string[];
 }
@@ -10,8 +10,9 @@ interface ShortBatch {
 const DONE: Result = { type: 'done' };
 
 /**
- * Encodes a batch for the short path, or returns `undefined` if it does not qualify. It may have only releases, and
- * exclusive lock requests of one name without a value. The lock requests must have distinct names and the same `waitTimeout`.
+ * Encodes a batch for the fast path, or returns `undefined` if it doesn't qualify. A batch
+ * qualifies if it only contains releases and exclusive requests with one name and no value. The
+ * requests must also have distinct names and the same `wait` setting.
  */
 export function toShortBatch(
   { session, number, operations }: Batch,
@@ -37,7 +38,7 @@ export function toShortBatch(
   return { wait: wait ?? true, words };
 }
 
-/** The results of a batch that took the short path: all its lock requests hold their names, with one token. */
+/** Builds the results for a fast-path batch, where every request is granted with the same token. */
 export function toResults({ operations }: Batch, token: number): Result[] {
   return operations.map((operation) => {
     if (operation.type !== 'request') return DONE;

@@ -1,4 +1,7 @@
-/** An ordered list with O(1) `add` and `delete`. Unlike a long-lived `Set`, it makes no garbage in the old generation. */
+/**
+ * An ordered list with O(1) `add` and `delete`. Unlike a long-lived `Set`, it doesn't create
+ * garbage in V8's old generation.
+ */
 export interface Link<T> {
   readonly value: T;
   previous: Link<T> | undefined;
@@ -21,7 +24,7 @@ export class LinkedList<T> {
     return link;
   }
 
-  /** Returns false if it was deleted before. */
+  /** Returns false if the link was already deleted. */
   delete(link: Link<T>): boolean {
     const { previous, next } = link;
     if (!previous && this.#first !== link) return false;
@@ -33,7 +36,7 @@ export class LinkedList<T> {
     return true;
   }
 
-  /** Deletes each value and passes it to `use`, which may add and delete others. */
+  /** Removes each value and passes it to `use`, which may safely add or delete other values. */
   drain(use: (value: T) => void): void {
     for (let link = this.#first; link; link = this.#first) {
       this.delete(link);

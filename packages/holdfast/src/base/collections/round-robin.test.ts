@@ -33,7 +33,7 @@ test('the items of a member stay in order, however many there are', () => {
   expect(served).toEqual(items);
 });
 
-test('an item that is dropped takes no turn, wherever it stands, and only once', () => {
+test('skips a dropped item at any position, and dropping it twice is harmless', () => {
   const queue = new RoundRobin<string>();
   const add = (member: object, item: string) => queue.add({ group: '', member }, item);
   const [a1, , a3, , a5] = ['a1', 'a2', 'a3', 'a4', 'a5'].map((item) => add(a, item));

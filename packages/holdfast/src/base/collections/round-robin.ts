@@ -1,12 +1,14 @@
 /**
- * A queue in which the items of one member do not delay other members, and the members of one group do not
- * delay other groups: the groups are served in turn, and so are the members of each. The items of a member
- * stay in order.
+ * A fair queue. Groups take turns, and so do the members within each group, so one busy member or
+ * group can't starve the others. Each member's items stay in FIFO order.
  */
 
 /** Selects the queue that an item joins. */
 export interface QueueKey {
-  /** The levels above the group, outermost first. Divisions are served in turn, too, however many groups each has. */
+  /**
+   * Optional levels above the group, outermost first. Divisions also take turns, regardless of how
+   * many groups each one has.
+   */
   readonly divisions?: readonly string[] | undefined;
   readonly group: string;
   readonly member: object;
@@ -15,16 +17,16 @@ export interface QueueKey {
 /** If all items use this key, a `RoundRobin` is a plain FIFO queue that also supports removal. */
 export const IN_ORDER: QueueKey = { group: '', member: {} };
 
-/** An item that waits. */
+/** A queued item. */
 export interface Entry<Item> {
   readonly item: Item;
-  /** Undefined when the entry has left the queue. */
+  /** Undefined once the entry leaves the queue. */
   queue: MemberQueue<Item> | undefined;
   previous: Entry<Item> | undefined;
   next: Entry<Item> | undefined;
 }
 
-/** A division, a group or a member that has items. */
+/** A non-empty division, group, or member. */
 interface Branch {
   readonly name: unknown;
   readonly parent: Parent;
@@ -35,7 +37,7 @@ interface Parent {
   readonly branches: Map<unknown, Branch>;
 }
 
-/** A linked list, because items may leave from the middle. */
+/** A linked list, because items can be removed from the middle. */
 interface MemberQueue<Item> extends Branch {
   first: Entry<Item> | undefined;
   last: Entry<Item> | undefined;
@@ -61,7 +63,7 @@ export class RoundRobin<Item> {
     return this.isEmpty ? undefined : this.#takeFrom(this.#root);
   }
 
-  /** Takes the next item of one group, without changing which group is next. */
+  /** Takes the next item from a specific group, without affecting whose turn is next. */
   nextOfGroup(key: QueueKey): Item | undefined {
     const group = this.#find(pathOf(key));
     return group && this.#takeFrom(group);
@@ -75,7 +77,7 @@ export class RoundRobin<Item> {
     return entry.item;
   }
 
-  /** Removes one item. Does nothing if it has left the queue. */
+  /** Removes an item, if it's still queued. */
   drop(entry: Entry<Item>): void {
     const { queue } = entry;
     if (!queue) return;
@@ -100,7 +102,7 @@ export class RoundRobin<Item> {
   }
 }
 
-/** Returns the branch at the end of a path, and creates those that are missing. */
+/** Returns the branch at the end of a path, creating any missing branches along the way. */
 function createPath(root: Parent, names: readonly string[]): Parent {
   let parent = root;
   for (const name of names) {
@@ -111,7 +113,7 @@ function createPath(root: Parent, names: readonly string[]): Parent {
   return parent;
 }
 
-/** Removes a branch, and each ancestor that becomes empty. */
+/** Removes a branch, along with any ancestors that it leaves empty. */
 function detach(first: Branch): void {
   for (let branch: Branch | Parent = first; 'parent' in branch; branch = branch.parent) {
     branch.parent.branches.delete(branch.name);
@@ -137,7 +139,7 @@ function takeTurn({ branches }: Parent): Branch {
   return branch;
 }
 
-/** Clears the links, so that an entry does not keep later ones in memory. */
+/** Also clears the entry's links, so that holding on to it doesn't keep later entries in memory. */
 function unlink<Item>(entry: Entry<Item>, queue: MemberQueue<Item>): void {
   const { previous, next } = entry;
   if (previous) previous.next = next;

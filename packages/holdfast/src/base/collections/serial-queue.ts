@@ -1,4 +1,4 @@
-/** Runs async functions one at a time, in order. A failure does not stop the queue. */
+/** Runs async functions one at a time, in order. A failure doesn't stop the queue. */
 export class SerialQueue {
   #last: Promise<unknown> = Promise.resolve();
 

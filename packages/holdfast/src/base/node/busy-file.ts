@@ -1,17 +1,20 @@
-/** Windows refuses to replace a file that is open, even if only a reader or a virus scanner has it open. */
+/**
+ * Handles busy files on Windows, which can't replace a file that's open, even by a reader or a
+ * virus scanner.
+ */
 import { sleep } from '../clock.ts';
 import { realClock } from './system.ts';
 
 const BUSY_MS_MAX = 2_000;
 const RETRY_MS = 10;
 
-/** Whether an error may mean that the file is open elsewhere. Missing rights have the same code. */
+/** Returns whether the error could mean that the file is open. Permission errors look the same. */
 export function isBusy(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;
   return process.platform === 'win32' && (code === 'EPERM' || code === 'EBUSY');
 }
 
-/** Repeats a change of a file for a short time, while that file is open elsewhere. */
+/** Briefly retries a file operation while the file is open elsewhere. */
 export async function retryWhileBusy(change: () => unknown): Promise<void> {
   const untilMs = realClock.now() + BUSY_MS_MAX;
   for (;;) {

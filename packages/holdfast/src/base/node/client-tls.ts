@@ -1,4 +1,4 @@
-/** The TLS settings of a client, from the parameters of a URL: `?ca=ca.pem&cert=client.pem&key=client.key`. */
+/** Builds client TLS settings from URL parameters: `?ca=ca.pem&cert=client.pem&key=client.key`. */
 import { readFileSync } from 'node:fs';
 import { type ConnectionOptions, createSecureContext } from 'node:tls';
 
@@ -6,8 +6,8 @@ const PARAMETERS = ['ca', 'cert', 'key'];
 const UNKNOWN_CA = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO)/;
 
 /**
- * Adds the files of the parameters to `given`. Each new connection reads them again, so that a renewed certificate needs no
- * restart. Throws if they cannot be used now.
+ * Adds the files named in the URL parameters to `given`, and throws if they're unusable. The files
+ * are reread for each new connection, so you can rotate a certificate without restarting.
  */
 export function clientTls(
   files: URLSearchParams,
@@ -15,9 +15,12 @@ export function clientTls(
 ): ConnectionOptions {
   if (files.size === 0) return given;
   if ([...files.keys()].some((name) => !PARAMETERS.includes(name))) {
-    throw new Error('the parameters are ca, cert and key; write %3F for a "?" in a password');
+    throw new Error(
+      'only the ca, cert, and key parameters are supported (if your password contains "?", encode it as %3F)',
+    );
   }
-  if (files.has('cert') !== files.has('key')) throw new Error('give both cert and key');
+  if (files.has('cert') !== files.has('key'))
+    throw new Error('both cert and key are required for a client certificate');
   const read = (): ConnectionOptions => ({
     ...given,
     ...Object.fromEntries([...files].map(([name, path]) => [name, readPem(path)])),
@@ -30,29 +33,34 @@ export function clientTls(
       try {
         context = createSecureContext(read());
       } catch {
-        // The files are being replaced, so the former ones stay in use.
+        // The files are probably being replaced, so keep using the previous ones.
       }
       return context;
     },
   };
 }
 
-/** Node.js would ignore a CA in another format. */
+/**
+ * Reads a file and checks that it's PEM, because Node.js silently ignores a CA in other formats.
+ */
 function readPem(path: string): Buffer {
   const bytes = readFileSync(path);
   if (bytes.includes('-----BEGIN')) return bytes;
   throw new Error(`${path} is not in PEM format`);
 }
 
-/** What to do if a server ends a connection just after the handshake, with or without an alert. */
+/**
+ * Suggested fix for a server that disconnects right after the handshake, with or without an alert.
+ */
 export const CLIENT_CERTIFICATE_ADVICE =
   'if the server requires a client certificate, add one that it trusts to the URL: ?cert=FILE&key=FILE';
 
-/** What to do about an error of TLS, because the messages of OpenSSL do not say it. Other errors have no advice. */
+/** Suggests a fix for a TLS error, since OpenSSL doesn't. Returns `undefined` for other errors. */
 export function tlsAdvice({ code = '', message }: NodeJS.ErrnoException): string | undefined {
-  if (UNKNOWN_CA.test(code)) return "add the CA of the server's certificate to the URL: ?ca=FILE";
+  if (UNKNOWN_CA.test(code))
+    return "add the CA that signed the server's certificate to the URL: ?ca=FILE";
   if (/alert.*(certificate|unknown ca|handshake failure)/.test(message))
     return CLIENT_CERTIFICATE_ADVICE;
   if (!/^(EPROTO|ERR_SSL|ERR_TLS|CERT_)/.test(code)) return undefined;
-  return 'check that the server uses TLS, and check its certificate';
+  return 'check that the server uses TLS and that its certificate is valid';
 }

@@ -1,4 +1,4 @@
-/** Metrics of prom-client whose values are kept elsewhere, and read when the page is requested. */
+/** Defines prom-client metrics whose values live elsewhere and are read at scrape time. */
 import type { Counter, Gauge, Registry } from 'prom-client';
 
 export type Labels = Readonly<Record<string, string>>;
@@ -6,13 +6,15 @@ export type Labels = Readonly<Record<string, string>>;
 /** A single value, a value for each set of labels, or `undefined` if the value is unknown. */
 export type Reading = number | undefined | Iterable<readonly [Labels, number]>;
 
-/** The upper bounds of all histograms of durations: from 0.5 ms to 8 s. */
+/** Bucket boundaries for all duration histograms, from 0.5 ms to 8 s. */
 export const SECONDS_BUCKETS: number[] = Array.from({ length: 15 }, (_, i) => 0.0005 * 2 ** i);
 
-/** `series` is the name of the metric with the names of its labels: `holdfast_example_total{method,code}`. */
+/**
+ * `series` is the metric name followed by its label names: `holdfast_example_total{method,code}`.
+ */
 type Register = (series: string, help: string, read: () => Reading) => void;
 
-/** The caller passes the classes, so that this file loads without prom-client, which is an optional peer. */
+/** The caller passes in the metric classes, so this file loads without the optional prom-client. */
 export function collectors(
   registry: Registry,
   classes: { readonly Counter: typeof Counter; readonly Gauge: typeof Gauge },
@@ -24,7 +26,7 @@ export function collectors(
       const collect = (): void => {
         const reading = read() ?? [];
         metric.reset();
-        // A metric without labels would show 0 for an unknown value.
+        // Otherwise, an unlabeled metric would report 0 when its value is unknown.
         metric.remove({});
         if (typeof reading === 'number') metric.inc(reading);
         else for (const [labels, value] of reading) metric.inc(labels, value);

@@ -38,7 +38,7 @@ describe('a directory', () => {
     for (const each of [path, join(root, 'a')]) expect(statSync(each).mode & 0o777).toBe(0o700);
   });
 
-  it('is not created in place of a file or below one', () => {
+  it('is not created if the path or one of its parents is a file', () => {
     writeFileSync(join(root, 'file'), '');
     const make =
       (...names: string[]) =>

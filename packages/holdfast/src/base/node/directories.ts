@@ -1,4 +1,6 @@
-/** Finds and creates directories, makes their entries durable, and opens files in them and sets their permissions. */
+/**
+ * File system helpers for resolving, creating, and syncing directories, and setting permissions.
+ */
 import {
   chmodSync,
   chownSync,
@@ -17,24 +19,26 @@ import { open } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** Converts a path, `file:./path` or a `file://` URL to a path. Only the URL is percent-decoded. */
+/**
+ * Converts a path, `file:./path`, or `file://` URL to a path. Only `file://` is percent-decoded.
+ */
 export function toPath(place: string | URL): string {
   if (typeof place === 'string' && !/^file:\/\//i.test(place)) return place.replace(/^file:/i, '');
   const url = new URL(place);
-  // `fileURLToPath` drops what follows these characters, and would return another path.
-  if (url.search || url.hash) throw new TypeError('write %3F for ?, and %23 for #');
+  // `fileURLToPath` would drop the query or fragment and return the wrong path.
+  if (url.search || url.hash) throw new TypeError('in a file:// URL, encode ? as %3F and # as %23');
   return fileURLToPath(url);
 }
 
 export interface PinnedDirectory {
-  /** Must not be used after `release`, when it may lead to another directory. */
+  /** Don't use this after `release`, because it may then point to a different directory. */
   readonly path: string;
   release(): void;
 }
 
 /**
- * Returns a path that still leads to this directory after a move or deletion, and never to a directory that takes its
- * place. This needs the `/proc` of Linux. Other systems get `path` unchanged.
+ * Returns a path that keeps pointing to this directory even if it's moved, deleted, or replaced.
+ * This relies on Linux's `/proc`, so on other systems it returns `path` unchanged.
  */
 export function pinDirectory(path: string): PinnedDirectory {
   if (process.platform !== 'linux' || !existsSync('/proc/self/fd'))
@@ -43,7 +47,7 @@ export function pinDirectory(path: string): PinnedDirectory {
   return { path: `/proc/self/fd/${fd}`, release: () => closeSync(fd) };
 }
 
-/** Runs a file operation. Returns `undefined` if the file does not exist. */
+/** Runs a file operation, and returns `undefined` if the file doesn't exist. */
 export function unlessMissing<T>(operation: () => T): T | undefined {
   try {
     return operation();
@@ -63,7 +67,7 @@ export function withFile<T>(path: string, flags: string, use: (fd: number) => T)
   }
 }
 
-/** Fills `bytes` from the current position of a file. Returns false if the file ends before. */
+/** Fills `bytes` from the file's current position. Returns false if it hits end of file first. */
 export function readFully(fd: number, bytes: Uint8Array): boolean {
   for (let done = 0, read = 0; done < bytes.length; done += read) {
     read = readSync(fd, bytes, done, bytes.length - done, null);
@@ -72,13 +76,16 @@ export function readFully(fd: number, bytes: Uint8Array): boolean {
   return true;
 }
 
-/** Makes the entries of a directory durable. On Windows it does nothing, so a power cut may undo the last changes. */
+/**
+ * Makes a directory's entries durable. This is a no-op on Windows, where a power failure may undo
+ * recent changes.
+ */
 export function syncDirectorySync(path: string): void {
   if (process.platform === 'win32') return;
   withFile(path, 'r', fsyncSync);
 }
 
-/** `syncDirectorySync` without blocking the event loop. */
+/** Like `syncDirectorySync`, but doesn't block the event loop. */
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return;
   const directory = await open(path, 'r');
@@ -90,9 +97,11 @@ export async function syncDirectory(path: string): Promise<void> {
 }
 
 /**
- * Creates a directory and its missing parents, durably. The recursive `mkdir` of Node.js has two faults: below
- * `/proc`, where creating fails with `ENOENT` although the parent exists, it never returns, and for a
- * read-only file system it reports `ENOENT`, too.
+ * Durably creates a directory and any missing parents.
+ *
+ * We avoid Node's recursive `mkdir` because of two bugs. It hangs under `/proc`, where `mkdir`
+ * fails with `ENOENT` even though the parent exists. It also misreports a read-only file system as
+ * `ENOENT`.
  */
 export function makeDirectory(path: string, mode = 0o777): void {
   try {
@@ -101,7 +110,7 @@ export function makeDirectory(path: string, mode = 0o777): void {
     const { code } = error as NodeJS.ErrnoException;
     const parent = dirname(path);
     if (code !== 'ENOENT' || parent === path) throw error;
-    // Another process may have created it by now.
+    // Another process may have created the parent by now.
     if (!existsSync(parent)) makeDirectory(parent, mode);
     makeOne(path, mode);
   }
@@ -118,8 +127,9 @@ function makeOne(path: string, mode: number): void {
 }
 
 /**
- * Makes a new file private, or shares it with the group of its directory if that group may write there. The umask
- * and the primary group of this process have no influence. `file` is a descriptor, or the path of a socket.
+ * Sets a new file's permissions, regardless of this process's umask and primary group. If the
+ * directory is group-writable, the file is shared with that group. Otherwise, it's private. `file`
+ * is a file descriptor or a socket path.
  */
 export function setPermissions(file: number | string, directory: string): void {
   if (process.platform === 'win32') return;
@@ -136,20 +146,20 @@ function setGroup(file: number | string, gid: number): void {
     if (typeof file === 'number') fchownSync(file, -1, gid);
     else chownSync(file, -1, gid);
   } catch (error) {
-    // This user is not in the group (EPERM), or its user namespace does not map the group (EINVAL).
+    // This user isn't in the group (EPERM), or its user namespace doesn't map the group (EINVAL).
     const { code } = error as NodeJS.ErrnoException;
     if (code !== 'EPERM' && code !== 'EINVAL') throw error;
   }
 }
 
 /**
- * Whether the owner of a file is certainly in the group that shares its directory, and so can open the files of other
- * members. See `setPermissions`.
+ * Returns true if a file's owner is definitely in the group that shares the directory, and can
+ * therefore open other members' files. See `setPermissions`.
  */
 export function isOwnerInGroup(file: Stats, directory: Stats): boolean {
   if ((directory.mode & 0o020) === 0 || file.gid !== directory.gid) return false;
-  // With the setgid bit, the files of all users get the group. Then the owner is certainly a member only if creating
-  // the file needed the group's write permission.
+  // With the setgid bit, every user's files inherit the group. In that case, we only know that the
+  // owner is a member if it needed the group's write permission to create the file.
   const inheritsGroup = (directory.mode & 0o2000) !== 0;
   return !inheritsGroup || (file.uid !== directory.uid && (directory.mode & 0o002) === 0);
 }

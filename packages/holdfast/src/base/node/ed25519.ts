@@ -1,9 +1,9 @@
 /**
- * Ed25519 keys as text: base64url, as in the members `x` and `d` of a JWK.
+ * Ed25519 keys as base64url strings, matching the `x` and `d` fields of a JWK.
  *
- * `export({ format: 'jwk' })` is not used because it can hang the process (Node.js 20, once in some thousand
- * keys). It locks the key while it allocates strings. If the garbage collector then runs and collects the job
- * that generated the key, it waits for the same lock.
+ * We avoid `export({ format: 'jwk' })` because it deadlocks on Node.js 20, about once in every few
+ * thousand keys. It holds a lock on the key while allocating strings, and if that triggers garbage
+ * collection of the job that generated the key, the collector waits for the same lock.
  */
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 
@@ -27,7 +27,7 @@ export function publicEd25519(key: KeyObject): string {
   return lastBytes(key.export(PUBLIC));
 }
 
-/** Both encodings end with the key itself (RFC 8410). */
+/** Extracts the raw key, which comes last in both DER encodings (RFC 8410). */
 function lastBytes(der: Buffer): string {
   return der.subarray(-KEY_BYTES).toString('base64url');
 }

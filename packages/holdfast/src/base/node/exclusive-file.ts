@@ -1,19 +1,22 @@
 /**
- * The lock between processes on Windows: a file that is open without sharing. Windows refuses to open it again until
- * its process has closed it or has ended.
+ * An interprocess lock for Windows, implemented by opening a file with sharing disabled. Nobody
+ * else can open the file until the holder closes it or exits.
  */
 import { closeSync, constants, openSync } from 'node:fs';
 import { type Clock, sleep } from '../clock.ts';
 
-/** A documented flag of libuv, which Node.js passes on but does not name. */
+/** A documented libuv flag that Node.js passes through but doesn't export. */
 const UV_FS_O_EXLOCK = 0x1000_0000;
 const RETRY_MS = 2;
-/** How long a process lets an earlier waiter go first. That waiter may be paused. */
+/**
+ * How long to let an earlier waiter go first. The wait is limited in case that waiter is paused.
+ */
 const YIELD_MS = 50;
 
 /**
- * Waits for the lock until `signal` aborts, and returns the descriptor that holds it. The first waiter holds a second
- * file, so that a busy holder cannot take the lock back before that waiter has tried again.
+ * Waits for the lock unless `signal` aborts, and returns the file descriptor that holds it. The
+ * first waiter locks a second file, which stops a busy holder from reacquiring the lock before that
+ * waiter gets a chance.
  */
 export async function lockFile(path: string, clock: Clock, signal?: AbortSignal): Promise<number> {
   const yieldUntilMs = clock.now() + YIELD_MS;
@@ -32,12 +35,14 @@ export async function lockFile(path: string, clock: Clock, signal?: AbortSignal)
   }
 }
 
-/** Throws if a file that this process has locked can be opened again. A runtime without libuv may ignore the flag. */
+/**
+ * Throws if a file that we locked can still be opened. Runtimes without libuv may ignore the flag.
+ */
 export function ensureLocked(path: string): void {
   const fd = openExclusive(path);
   if (fd === undefined) return;
   closeSync(fd);
-  throw new Error('this runtime cannot lock files on Windows: use Node.js');
+  throw new Error("This runtime can't lock files on Windows. Use Node.js instead.");
 }
 
 /** Returns undefined if the file is open elsewhere. */

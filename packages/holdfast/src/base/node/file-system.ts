@@ -1,6 +1,6 @@
 /**
- * Recognizes shared file systems, which several machines can use at the same time, and temporary file systems. On a
- * shared file system, a local socket proves nothing about the processes of other machines.
+ * Detects temporary file systems, and shared ones that several machines can mount at once. On a
+ * shared file system, a local socket can't tell us whether a process on another machine is alive.
  */
 import { type BigIntStats, realpathSync, statfsSync, statSync } from 'node:fs';
 
@@ -23,12 +23,12 @@ const SHARED_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
   [0x19830326, 'BeeGFS'],
   [0x20030528, 'OrangeFS'],
   [0xaad7aaea, 'PanFS'],
-  [0x786f4256, 'a shared folder of VirtualBox'],
-  [0xbacbacbc, 'a shared folder of VMware'],
+  [0x786f4256, 'a VirtualBox shared folder'],
+  [0xbacbacbc, 'a VMware shared folder'],
 ]);
 const FUSE = 0x65735546;
 
-/** File systems of Linux that only one machine can use. */
+/** Linux file systems that only one machine can use at a time. */
 const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0xef53, // ext2, ext3, ext4
   0x58465342, // XFS
@@ -55,20 +55,20 @@ const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x4858, // HFSX
   0x4253584e, // APFS
   0x15013346, // UDF
-  0x53464846, // the root of WSL 1
+  0x53464846, // WSL 1 root file system
 ]);
 
-const RESTART = 'which is empty after a restart of the machine';
+const RESTART = 'which is wiped when the machine restarts';
 const TEMPORARY_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
   [0x01021994, `tmpfs, ${RESTART}`],
   [0x858458f6, `ramfs, ${RESTART}`],
-  [0x794c7630, 'overlayfs, which a container loses when it is replaced'],
+  [0x794c7630, 'overlayfs, which is wiped when a container is replaced'],
 ]);
 
 export interface SharedFileSystem {
-  /** The name of the file system, if it is made for several machines. */
+  /** The file system's name, if it's designed to be shared between machines. */
   readonly shared?: string;
-  /** The name of the file system, if it is unknown whether it is local or shared. */
+  /** The file system's name, if we can't tell whether it's local or shared. */
   readonly doubtful?: string;
 }
 
@@ -76,7 +76,7 @@ export function sharedFileSystem(
   path: string,
   type: number = statfsSync(path).type,
 ): SharedFileSystem {
-  // The real path of a mapped drive also has the form `\\server\share`.
+  // This also catches mapped drives, whose real path has the form `\\server\share`.
   if (process.platform === 'win32' && realpathSync.native(path).startsWith('\\\\')) {
     return { shared: 'a network share' };
   }
@@ -84,31 +84,35 @@ export function sharedFileSystem(
   const shared = SHARED_FILE_SYSTEMS.get(magic);
   if (shared) return { shared };
   if (magic === FUSE) return { doubtful: 'FUSE' };
-  // The magic numbers are those of Linux.
+  // The magic numbers are Linux-specific.
   if (process.platform !== 'linux' || LOCAL_FILE_SYSTEMS.has(magic)) return {};
   return { doubtful: `an unknown file system (type 0x${magic.toString(16)})` };
 }
 
-/** For a temporary file system, returns a text that names it and says when its files are lost. */
+/** If the path is on a temporary file system, returns its name and when it gets wiped. */
 export function temporaryFileSystem(
   path: string,
   type: number = statfsSync(path).type,
 ): string | undefined {
-  // The magic numbers are those of Linux.
+  // The magic numbers are Linux-specific.
   return process.platform === 'linux' ? TEMPORARY_FILE_SYSTEMS.get(type >>> 0) : undefined;
 }
 
-/** Text that tells a file from its copies: the inode, and the creation time if that is known. */
+/**
+ * Returns a string that distinguishes a file from copies: its inode and, if known, creation time.
+ */
 export function fileIdentity({ ino, birthtimeNs }: BigIntStats): string {
   return `${ino} ${hasCreationTimes() ? birthtimeNs : 0n}`;
 }
 
 /**
- * Without the system call `statx`, Node.js reports the time of the last change as the creation time. `/proc` reveals
- * this, because it has no real creation time.
+ * Returns whether file creation times are reliable. Without the `statx` system call, Node.js
+ * reports the last change time instead. We can detect that by checking `/proc`, which has no real
+ * creation time.
  */
 function hasCreationTimes(): boolean {
-  // On Windows any program can set the time, and Wine reports that of the last change. NTFS does not repeat an inode soon.
+  // On Windows, any program can set the creation time, and Wine reports the last change time. The
+  // inode is enough there, because NTFS doesn't reuse inodes quickly.
   if (process.platform === 'win32') return false;
   if (process.platform !== 'linux') return true;
   return !statSync('/proc/self', { throwIfNoEntry: false })?.birthtimeMs;

@@ -1,4 +1,7 @@
-/** A GET request with a CA or a client certificate, which `fetch` does not take. It follows no redirect. */
+/**
+ * Sends a GET request with a custom CA or client certificate, which `fetch` doesn't support. It
+ * doesn't follow redirects.
+ */
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { get } from 'node:https';
@@ -12,7 +15,7 @@ export async function httpsGet(
   signal: AbortSignal,
 ): Promise<Response> {
   const request = get(url, { ...tls, signal, agent: false });
-  // After the response has begun, its body reports the errors.
+  // Once the response starts, errors are reported through its body.
   request.on('error', () => {});
   const [response] = (await once(request, 'response').catch((cause: NodeJS.ErrnoException) => {
     const advice = cause.code === 'ECONNRESET' ? CLIENT_CERTIFICATE_ADVICE : tlsAdvice(cause);

@@ -1,7 +1,7 @@
 /**
- * Sockets between the processes of one machine, found by name in a shared directory. The kernel closes the
- * sockets of a process however it ends, so a refused connection proves that the process is gone. This needs
- * neither clocks nor process ids, and it works between containers that share the directory.
+ * Named sockets in a shared directory, for processes on one machine. The kernel closes a process's
+ * sockets no matter how it exits, so `ECONNREFUSED` proves that the process is gone. This doesn't
+ * rely on clocks or process IDs, and it works between containers that share the directory.
  */
 import {
   chmodSync,
@@ -18,24 +18,24 @@ import { basename, dirname, join } from 'node:path';
 import { setPermissions } from './directories.ts';
 import { systemClock } from './system.ts';
 
-/** The path of a socket may have 107 bytes on Linux and 103 on macOS. */
+/** Socket paths are limited to 107 bytes on Linux and 103 on macOS. */
 const PATH_BYTES_MAX = 100;
 const PROBE_MS = 2_000;
 const LISTEN_ATTEMPTS = 3;
 
 export interface LocalSocket {
   readonly name: string;
-  /** Sets the handler for new connections. Until then they are closed at once. */
+  /** Sets the handler for new connections. Until it's set, they're closed immediately. */
   serve(handler: (socket: Socket) => void): void;
-  /** Stops listening at once but keeps the file, so that new connections are refused. */
+  /** Stops listening immediately but keeps the file, so new connections get `ECONNREFUSED`. */
   stop(): void;
   /** Stops listening and removes the file. */
   close(): Promise<void>;
 }
 
 /**
- * Listens on a new socket, which does not keep the process alive. Only this user can connect, or with
- * `isGroupShared` also the group that may write to the directory.
+ * Listens on a new socket, which doesn't keep the process alive. By default, only this user can
+ * connect. With `isGroupShared`, so can the directory's group if it has write access.
  */
 export async function listenIn(
   directory: string,
@@ -46,8 +46,8 @@ export async function listenIn(
     try {
       return await listenOnce(directory, name, isGroupShared);
     } catch (error) {
-      // Between `bind` and `listen` a socket refuses connections, like that of a process that is gone. Another
-      // process may have removed it for that reason.
+      // Between `bind` and `listen`, our socket looks like a dead process's, so another process may
+      // have cleaned it up.
       const { code } = error as NodeJS.ErrnoException;
       if (code !== 'ENOENT' || attempt === LISTEN_ATTEMPTS) throw error;
     }
@@ -66,8 +66,9 @@ async function listenOnce(
   });
   const address = socketAddress(directory, name);
   try {
-    // Node.js removes the path that it bound when the process ends. After a rename the file stays and refuses
-    // connections, which proves that the process is gone. A missing file would prove nothing.
+    // Bind to a temporary name and rename it, because Node.js deletes the bound path on exit. We
+    // need the file to remain, since a dead socket proves that the process is gone and a missing
+    // file doesn't.
     const bound = process.platform === 'win32' ? address.path : `${address.path}~`;
     await listening(server, bound);
     if (bound !== address.path) {
@@ -97,7 +98,7 @@ async function listenOnce(
           try {
             removeSocket(directory, name);
           } catch {
-            // The file refuses connections from now on, and the next process removes it.
+            // The socket is already dead, and the next process will remove the file.
           }
           resolve();
         });
@@ -108,7 +109,7 @@ async function listenOnce(
 function listening(server: Server, path: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject);
-    // In a worker of `node:cluster` the socket would otherwise belong to the primary process.
+    // Without `exclusive`, a `node:cluster` worker's socket would belong to the primary process.
     server.listen({ path, exclusive: true }, () => {
       server.off('error', reject);
       resolve();
@@ -117,8 +118,9 @@ function listening(server: Server, path: string): Promise<void> {
 }
 
 /**
- * Whether a process listens on a socket. `refused` proves that the process is gone. `missing`: there is no such file.
- * Timeouts and all other errors count as `alive`, because two owners are worse than none.
+ * Whether a process is listening on a socket. `refused` proves that the process is gone, and
+ * `missing` means that the file doesn't exist. Timeouts and all other errors count as `alive`,
+ * because having two owners is worse than having none.
  */
 export type Liveness = 'alive' | 'refused' | 'missing';
 
@@ -140,8 +142,9 @@ export async function probeSocket(directory: string, name: string): Promise<Live
 }
 
 /**
- * The named pipe of a paused process takes only four connections. Each further `connect` would wait for 30 seconds, and
- * keep this process running. Opening the pipe as a file fails at once instead.
+ * Probes a Windows named pipe. A paused process's pipe only accepts four connections, after which
+ * `connect` would hang for 30 seconds and keep this process alive. Opening the pipe as a file fails
+ * immediately instead.
  */
 function probePipe(pipe: string, file: string): Liveness {
   try {
@@ -149,33 +152,33 @@ function probePipe(pipe: string, file: string): Liveness {
     return 'alive';
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') return 'alive';
-    // As on other systems, a plain file in place of the socket says that its process has closed it.
+    // As on other systems, a regular file with the socket's name means that its process closed it.
     return existsSync(file) ? 'refused' : 'missing';
   }
 }
 
-/** What the error of a connection to a socket says about its process. */
+/** Interprets a connection error as the listening process's liveness. */
 export function livenessAfter({ code }: NodeJS.ErrnoException): Liveness {
-  // If the file is not a socket, Linux reports ECONNREFUSED and macOS ENOTSOCK.
+  // If the file isn't a socket, Linux reports ECONNREFUSED and macOS reports ENOTSOCK.
   if (code === 'ECONNREFUSED' || code === 'ENOTSOCK') return 'refused';
   return code === 'ENOENT' ? 'missing' : 'alive';
 }
 
-/** Removes the file at `path` if it is a socket whose process has ended. */
+/** Removes the file at `path` if it's a dead process's socket. */
 export async function removeDeadSocket(path: string): Promise<void> {
   const found = lstatSync(path, { throwIfNoEntry: false });
   if (!found?.isSocket()) return;
   if ((await probeSocket(dirname(path), basename(path))) !== 'refused') return;
-  // Another process may have replaced it meanwhile.
+  // Another process may have replaced the socket while we were probing it.
   const isSame = lstatSync(path, { throwIfNoEntry: false })?.ctimeMs === found.ctimeMs;
   if (isSame) rmSync(path);
 }
 
-/** Removes the socket file of a process that has ended. */
+/** Removes a dead process's socket file. */
 export function removeSocket(directory: string, name: string): void {
   const address = socketAddress(directory, name);
   try {
-    // A named pipe has no file, but an empty file may stand for it.
+    // A named pipe has no file, but there may be an empty placeholder.
     rmSync(process.platform === 'win32' ? join(directory, name) : address.path, { force: true });
   } finally {
     address.release();
@@ -183,9 +186,9 @@ export function removeSocket(directory: string, name: string): void {
 }
 
 /**
- * The path for `bind` and `connect`. Node.js would silently cut a path that is too long. So Linux then reaches the
- * directory through an open file descriptor, and other systems put the socket into `/tmp`. Windows has named pipes
- * instead of files.
+ * Returns the path to use for `bind` and `connect`. Node.js silently truncates socket paths that
+ * are too long, so for a long path, we go through an open file descriptor on Linux and use `/tmp`
+ * elsewhere. Windows uses named pipes instead of files.
  */
 export function socketAddress(
   directory: string,

@@ -1,6 +1,6 @@
-/** Parses the status of a process, as Linux shows it. */
+/** Parses Linux's `/proc/PID/stat` format. */
 
-/** The fields of a file `/proc/PID/stat` after the name of the program, which may contain spaces and parentheses. */
+/** Returns the fields after the program name, which can itself contain spaces and parentheses. */
 export function statFields(stat: string): string[] {
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }

@@ -88,7 +88,7 @@ async function count(how: string, prefix: readonly string[] = []): Promise<numbe
 }
 
 describe('a lock between processes', () => {
-  test('loses no update of four processes; without it some are lost', async () => {
+  test('prevents the lost updates that four processes cause without it', async () => {
     expect(await count('locked')).toBe(320);
     // Processes that write at the same time can also leave a larger number.
     expect(await count('free')).not.toBe(320);
@@ -175,7 +175,7 @@ describe('a lock between processes', () => {
     for (const each of [busy, other]) await each.close();
   });
 
-  test('is free when its process ends by itself, whatever it was doing', async () => {
+  test('is free when its process exits normally, whatever it was doing', async () => {
     for (const work of ['process.exit()', 'new Promise(() => {})']) {
       const [code] = await run(`${HEAD} new ProcessLock(directory).run(() => ${work});`, []).ended;
       expect(code).toBe(0);
@@ -204,7 +204,7 @@ describe('a lock between processes', () => {
     while (!taken() && Date.now() < endMs);
     expect(taken()).toBe(true);
     await ended;
-    // The other process asks afterwards.
+    // The other process asks afterward.
     await lock.run(() => rmSync(file));
     const args = ['--input-type=module', '--eval', take, directory, file];
     spawnSync(process.execPath, args, { timeout: 10_000 });

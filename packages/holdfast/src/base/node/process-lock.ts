@@ -1,20 +1,23 @@
 /**
- * Mutual exclusion between the processes of one machine that share a directory.
+ * A mutex for processes that share a directory on one machine.
  *
- * Each claim to the lock is a socket with a name that is never used again. The symbolic link `lock` names the
- * newest holder. The lock is free when that socket refuses connections, because its process has ended or has
- * released the lock. A stopped process still accepts connections, so others wait for it. Neither clocks nor
- * process ids matter.
+ * Each attempt to take the lock uses a socket with a unique name, and the `lock` symlink points to
+ * the latest holder's socket. The lock is free when that socket stops accepting connections, either
+ * because its process exited or because it released the lock. A paused process still accepts
+ * connections, so others wait for it. None of this relies on clocks or process IDs.
  *
- * A process takes the lock over from the former holder `h` in three steps:
- *   1. It creates the link `h.next` to its own listening socket. This fails if the link exists.
- *   2. It follows the links from `lock` on. If they do not lead to its socket, another process has taken over
- *      from `h` long ago, and the claim is void. Otherwise this process holds the lock.
- *   3. It renames `h.next` to `lock`.
- * Only a holder changes `lock`, and `lock` never names the same socket twice. So a process may be stopped
- * between any two steps, for any time, and two processes never hold the lock at once.
+ * A process takes over from the previous holder `h` in three steps:
+ * 1. It creates a symlink `h.next` that points to its own listening socket. This fails if the link
+ *    already exists.
+ * 2. It follows the chain of links starting at `lock`. If the chain leads to its own socket, it
+ *    holds the lock. If not, another process already took over from `h`, and the attempt fails.
+ * 3. It renames `h.next` to `lock`.
  *
- * Windows allows ordinary users no symbolic links. There, `lock` is a plain file; see `exclusive-file.ts`.
+ * Only a holder changes `lock`, and `lock` never points to the same socket twice. As a result, two
+ * processes can never hold the lock at once, no matter how long one is paused between steps.
+ *
+ * Windows doesn't let ordinary users create symlinks, so `lock` is a regular file there. See
+ * `exclusive-file.ts`.
  */
 import {
   closeSync,
@@ -50,12 +53,12 @@ import { bootId, systemClock, systemRandom } from './system.ts';
 const HOLDER = 'lock';
 const PREFIX = 'lock-';
 const FOLLOWER = '.next';
-/** Stands for the holder before the first one. */
+/** The placeholder for the previous holder when the lock has never been held. */
 const NONE = 'lock-none';
-/** How long a former holder waits for the processes that asked it for the lock, before it competes again. */
+/** How long a previous holder lets waiting processes go first before it competes again. */
 const YIELD_MS = 20;
 const RETRY_MS = 10;
-/** What a holder sends to the processes that wait for it. */
+/** The message that a holder sends to waiting processes. */
 const RELEASED = 'released';
 
 export type LockStep = 'listening' | 'linked' | 'verified' | 'held' | 'released';
@@ -63,11 +66,11 @@ export type LockStep = 'listening' | 'linked' | 'verified' | 'held' | 'released'
 export interface ProcessLockOptions {
   readonly clock?: Clock;
   readonly random?: Random;
-  /** Called between the steps, so that a test can stop or kill the process there. */
+  /** Called between steps, so that tests can pause or kill the process at that point. */
   readonly onStep?: (step: LockStep) => void;
 }
 
-/** The lock cannot be acquired, and waiting would not help. */
+/** Thrown when the lock can't be acquired and waiting wouldn't help. */
 class ProcessLockError extends Error {
   override readonly name = 'ProcessLockError';
 }
@@ -75,22 +78,22 @@ class ProcessLockError extends Error {
 export class ProcessLock {
   readonly #directory: string;
   readonly #clock: Clock;
-  /** Part of the names of this object's sockets. */
+  /** Makes this instance's socket names unique. */
   readonly #id: string;
   readonly #onStep: (step: LockStep) => void;
-  /** Settles when every earlier `run` of this object has ended. */
+  /** Settles once all earlier `run` calls on this instance have finished. */
   #last: Promise<void> = Promise.resolve();
   #socket: LocalSocket | undefined;
   #isHeld = false;
   #isSwept = false;
   #sockets = 0;
-  /** The socket that this object closed last. If it is the newest holder, the lock is certainly free. */
+  /** The last socket that this instance closed. If it's the latest holder, the lock is free. */
   #former = NONE;
-  /** Connections of processes that wait for this one to release the lock. */
+  /** Connections from processes that are waiting for us to release the lock. */
   readonly #waiting = new Set<Socket>();
   #onServed: Deferred<void> | undefined;
 
-  /** The directory must exist. The files of the lock have names that begin with `lock`. */
+  /** The directory must exist. All files that the lock creates there start with `lock`. */
   constructor(directory: string, options: ProcessLockOptions = {}) {
     this.#directory = directory;
     this.#clock = options.clock ?? systemClock;
@@ -99,8 +102,9 @@ export class ProcessLock {
   }
 
   /**
-   * Runs `callback` under the lock, which excludes other processes and other calls. Waits until `signal` aborts.
-   * Errors: those of `callback`, `ProcessLockError`, and those of the file system.
+   * Runs `callback` while holding the lock, which excludes both other processes and other calls in
+   * this one. Waits for the lock unless `signal` aborts. Throws `ProcessLockError` if the lock
+   * can't be acquired, and passes on errors from `callback` and the file system.
    */
   async run<T>(callback: () => T | Promise<T>, signal?: AbortSignal): Promise<T> {
     const earlier = this.#last;
@@ -108,7 +112,7 @@ export class ProcessLock {
     this.#last = earlier.then(() => turn.promise);
     try {
       await abortable(earlier, signal);
-      // Otherwise a loop of short calls would leave no time for anything else in this process.
+      // Yield, so that a tight loop of short calls can't starve the event loop.
       await nextTurn();
       if (process.platform === 'win32') return await this.#runWithFile(callback, signal);
       return await this.#runAlone(callback, signal);
@@ -117,7 +121,7 @@ export class ProcessLock {
     }
   }
 
-  /** Waits for all calls of `run`. */
+  /** Waits for all `run` calls to finish. */
   async close(): Promise<void> {
     await this.#last;
     await this.#letOthersFirst();
@@ -128,7 +132,7 @@ export class ProcessLock {
       await this.#acquire(signal);
       return await callback();
     } finally {
-      // Releases first: the caller may go on to block the event loop, and other processes would have to wait.
+      // Release before returning, in case the caller then blocks the event loop and stalls others.
       this.#release();
     }
   }
@@ -165,12 +169,12 @@ export class ProcessLock {
       if (await this.#isGone(holder)) await this.#follow(holder);
       else if (!connection) await sleep(this.#clock, RETRY_MS, signal);
     } finally {
-      // The former holder waits up to `YIELD_MS` for this connection to close before it competes for the lock again.
+      // The previous holder waits up to `YIELD_MS` for this to close before it competes again.
       connection?.destroy();
     }
   }
 
-  /** The socket of the newest holder, dead or alive, or of the process that is taking over. */
+  /** Returns the socket name for the latest holder (dead or alive), or a process taking over. */
   #newest(): string {
     let name = readLink(join(this.#directory, HOLDER)) ?? NONE;
     for (;;) {
@@ -180,7 +184,7 @@ export class ProcessLock {
     }
   }
 
-  /** Steps 1 to 3 in the comment at the top of this file. */
+  /** Performs the three takeover steps described at the top of this file. */
   async #follow(former: string): Promise<void> {
     this.#socket ??= await this.#listen();
     const { name } = this.#socket;
@@ -219,7 +223,7 @@ export class ProcessLock {
     return socket;
   }
 
-  /** Also ends a claim that failed half-way. The socket refuses connections from now on. */
+  /** Releases the lock or cleans up a failed attempt. The socket stops accepting connections. */
   #release(): void {
     if (!this.#socket) return;
     const { name } = this.#socket;
@@ -233,7 +237,7 @@ export class ProcessLock {
     for (const waiting of this.#waiting) waiting.write(RELEASED);
   }
 
-  /** Whether the links may lead to the socket. If so, its file must stay and refuse connections. */
+  /** Returns whether the links may lead to this socket, in which case its file has to stay. */
   #isNamed(socket: string): boolean {
     try {
       return this.#newest() === socket;
@@ -256,19 +260,20 @@ export class ProcessLock {
   async #isGone(holder: string): Promise<boolean> {
     const liveness = await probeSocket(this.#directory, holder);
     if (liveness !== 'missing') return liveness === 'refused';
-    // The next holder removed the socket, or it was not copied with the directory, or a program deleted it.
+    // Either the next holder removed the socket, it wasn't copied with the directory, or some other
+    // program deleted it.
     if (this.#newest() !== holder) return false;
     if (!holder.endsWith(originOf(this.#directory))) return true;
     throw new ProcessLockError(
-      `the socket ${holder} in ${this.#directory} was deleted, and its process may still hold the lock: end all processes that use the directory, then delete the file ${HOLDER} there`,
+      `The socket ${holder} in ${this.#directory} was deleted, but its process may still hold the lock. Stop all processes that use the directory, then delete its "${HOLDER}" file.`,
     );
   }
 
-  /** Removes the files of processes that were killed before they held the lock. */
+  /** Removes files left by processes that were killed before they acquired the lock. */
   async #sweep(): Promise<void> {
     for (const name of readdirSync(this.#directory)) {
       if (!name.startsWith(PREFIX) || name === this.#socket?.name) continue;
-      // While this process holds the lock, a claim to follow another holder is void.
+      // We hold the lock, so any link that tries to succeed another holder is obsolete.
       const isVoid = name.endsWith(FOLLOWER);
       if (isVoid || (await probeSocket(this.#directory, name)) !== 'alive') {
         rmSync(join(this.#directory, name), { force: true });
@@ -278,8 +283,8 @@ export class ProcessLock {
 }
 
 /**
- * Connects to the holder, and waits until it has released the lock or ended. Resolves with `undefined` if no
- * connection can be made.
+ * Connects to the holder, and waits until it releases the lock or exits. Resolves to `undefined` if
+ * connecting fails.
  */
 async function waitForRelease(
   directory: string,
@@ -292,8 +297,12 @@ async function waitForRelease(
     for (const event of ['data', 'end']) socket.once(event, () => resolve(socket));
     socket.on('error', (error) => {
       if (!['EACCES', 'EPERM'].includes(codeOf(error))) return resolve(undefined);
-      const advice = 'run all processes that share the directory under one account';
-      reject(new ProcessLockError(`cannot reach the holder of ${directory}/${HOLDER}: ${advice}`));
+      const advice = 'Run all processes that share the directory under one account.';
+      reject(
+        new ProcessLockError(
+          `This user isn't allowed to connect to the holder of ${directory}/${HOLDER}. ${advice}`,
+        ),
+      );
     });
   });
   try {
@@ -307,8 +316,8 @@ async function waitForRelease(
 }
 
 /**
- * Identifies the directory and the boot of the machine. If a socket from another directory or an earlier boot
- * is missing, no process can be behind it.
+ * Returns a fingerprint of the directory and the current boot. If a missing socket came from
+ * another directory or an earlier boot, we know that its process can't be holding this lock.
  */
 function originOf(directory: string): string {
   const identity = fileIdentity(statSync(directory, { bigint: true }));
@@ -318,7 +327,7 @@ function originOf(directory: string): string {
 }
 
 function readLink(path: string): string | undefined {
-  // Checks first, because catching the error for a missing link takes many times as long.
+  // Check first, because catching the error for a missing link is many times slower.
   if (!lstatSync(path, { throwIfNoEntry: false })) return undefined;
   return unlessMissing(() => readlinkSync(path));
 }

@@ -1,9 +1,9 @@
 /**
- * The clock and the random numbers of the machine. Folders that must be deterministic never import this file;
- * they get a `Clock` and a `Random` as arguments.
+ * The system clock and random number generator. Deterministic code never imports this file, and
+ * takes a `Clock` and a `Random` as arguments instead.
  *
- * `node:crypto` and `node:fs` are loaded at their first use: importing them takes a third of the time of
- * `import 'holdfast'`.
+ * `node:crypto` and `node:fs` are loaded lazily, because they'd account for a third of the time
+ * that `import 'holdfast'` takes.
  */
 
 import { uptime } from 'node:os';
@@ -24,7 +24,7 @@ function clockOn(source: Timers): Clock {
   let offsetMs = 0;
   const clock = sleepAwareClock({
     monotonicMs() {
-      // Fake timers bring their own `performance`, which begins at zero. This clock must not go back.
+      // Fake timers install a `performance` that starts at zero, so offset it to stay monotonic.
       if (source.performance !== performance) {
         offsetMs += Math.ceil(performance.now() - source.performance.now());
         ({ performance } = source);
@@ -43,10 +43,12 @@ function clockOn(source: Timers): Clock {
   return { ...clock, bootId };
 }
 
-/** The clock of the machine. It reads the globals at each use, so the fake timers of a test drive it. @beta */
+/**
+ * The system clock. It reads the globals on each use, so it respects fake timers in tests. @beta
+ */
 export const systemClock: Clock = clockOn(globalThis);
 
-/** Fake timers do not drive this clock. It limits waits for a database, which answers in real time. */
+/** A clock that ignores fake timers. Use it for database timeouts, which run in real time. */
 export const realClock: Clock = clockOn({ setTimeout, clearTimeout, performance, Date });
 
 /** A test's fake timers may replace the export later, so keep the real one. */
@@ -59,7 +61,7 @@ export function yieldToEventLoop(): Promise<void> {
 
 let knownBootId: string | undefined;
 
-/** Empty if the system has no boot id. */
+/** Returns the boot ID, or an empty string if the system doesn't have one. */
 export function bootId(): string {
   try {
     const { readFileSync } = process.getBuiltinModule('node:fs');
@@ -70,13 +72,13 @@ export function bootId(): string {
   return knownBootId;
 }
 
-/** Like `systemClock`, but its timers do not keep the process running. */
+/** Like `systemClock`, but its timers don't keep the process alive. */
 export const backgroundClock: Clock = inBackground(systemClock);
 
 const pending = setInterval(() => {}, 2 ** 30).unref();
 let refs = 0;
 
-/** Keeps the process running until the matching call of `unrefProcess`. For waits without a timer or socket. */
+/** Keeps the process alive until the matching `unrefProcess`, for waits with no timer or socket. */
 export function refProcess(): void {
   if (refs++ === 0) pending.ref();
 }
@@ -91,7 +93,7 @@ export const systemRandom: Random = {
   bytes: (length) => crypto.getRandomValues(new Uint8Array(length)),
 };
 
-/** For ids that must never repeat, not even in a test with a seed. */
+/** Returns an ID that never repeats, even in a seeded test. */
 export function randomId(): string {
   return crypto.randomUUID();
 }

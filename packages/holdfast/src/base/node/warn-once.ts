@@ -1,7 +1,7 @@
-/** Process warnings, for risks that are found where there is no log. */
+/** Process warnings, for code that doesn't have access to a logger. */
 const emitted = new Set<string>();
 
-/** Emits each text only once in a process. `node --disable-warning=CODE` hides it. */
+/** Emits each distinct warning once per process. `node --disable-warning=CODE` suppresses it. */
 export function warnOnce(code: string, text: string): void {
   if (emitted.has(text)) return;
   emitted.add(text);

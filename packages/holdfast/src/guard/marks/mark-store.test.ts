@@ -46,7 +46,9 @@ describe('stored marks', () => {
     const path = mkdtempSync('/dev/shm/holdfast-marks-');
     roots.push(path);
     for (let i = 0; i < 2; i++) await copy.MarkTable.openStandalone(path).close();
-    const text = expect.stringContaining(`${path} are on tmpfs, which is empty after a restart`);
+    const text = expect.stringContaining(
+      `${path} are on tmpfs, which is wiped when the machine restarts`,
+    );
     expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
     warn.mockRestore();
   });

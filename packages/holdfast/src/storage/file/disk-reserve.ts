@@ -1,6 +1,7 @@
 /**
- * Disk space that the store reserves before it needs it: room in the journal for the next batch, and room in the
- * checkpoint files for the table after that batch. So deletes, compactions and checkpoints work on a full disk.
+ * Reserves disk space ahead of time, so that deletes, compactions, and checkpoints still work on a
+ * full disk. We keep enough room in the journal for the next batch, and enough in the checkpoint
+ * files for the table after that batch.
  */
 import type { Clock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
@@ -8,17 +9,17 @@ import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { isNoSpace, isOutOfResources } from './errors.ts';
 import type { Journal } from './journal/journal.ts';
 
-/** Bytes that the table may grow by for each byte of a change: the value, and its past versions. */
+/** How much the table can grow per byte changed, counting the value and its past versions. */
 const GROWTH_FACTOR = 3;
-/** The most growth to reserve for in one step, because writes wait for it. */
+/** Maximum extra space to reserve in one step, because writes have to wait for it. */
 const GROWTH_STEP_BYTES = 2 ** 25;
-/** Headers of changes, and records that a commit writes besides the keys and values of its requests, as a part of a batch. */
+/** Allowance for change headers and bookkeeping records, as a fraction of the batch size. */
 const OVERHEAD_PART = 1 / 16;
-/** How often the store tries again to reserve space on a full disk, or without free file descriptors. */
+/** How often to retry reserving space when the disk is full or file descriptors have run out. */
 const RETRY_MS = 100;
 /**
- * How far the current segment may grow while no file descriptor is free for a new one. The limit exists
- * because the next start reads the whole segment into memory.
+ * How much the current segment may grow while there's no file descriptor available for a new one.
+ * It's limited because the next startup reads the whole segment into memory.
  */
 const SEGMENT_GROWTH_MAX = 2 ** 29;
 
@@ -33,10 +34,12 @@ export interface DiskReserveOptions {
 
 export class DiskReserve {
   readonly #options: DiskReserveOptions;
-  /** The room that the journal keeps. A larger batch extends its segment, or is written in a checkpoint. */
+  /**
+   * Free space to keep in the journal. A larger batch extends its segment or goes in a checkpoint.
+   */
   readonly #journalBytes: number;
   #requestBytes: number;
-  /** Space could not be reserved. Until this time, the store uses only the space that it has. */
+  /** After a reservation fails, the store makes do with its existing space until this time. */
   #retryAtMs = 0;
 
   constructor(options: DiskReserveOptions) {
@@ -45,7 +48,7 @@ export class DiskReserve {
     this.#requestBytes = options.requestBytesMax;
   }
 
-  /** Announces the largest request of the next commit. */
+  /** Sets the size of the largest request in the next commit. */
   expect(requestBytes: number): void {
     this.#requestBytes = Math.max(requestBytes, this.#options.requestBytesMax);
   }
@@ -55,8 +58,8 @@ export class DiskReserve {
   }
 
   /**
-   * Whether a commit may be evaluated now. If not, call `extend`. After `extend` has failed this is true for a moment,
-   * because another attempt would fail, too.
+   * Whether a commit can run now. If not, call `extend`. This is also briefly true after `extend`
+   * fails, because retrying right away would just fail again.
    */
   get isReady(): boolean {
     if (this.#isBackingOff) return true;
@@ -64,12 +67,12 @@ export class DiskReserve {
     return journal.roomBytes >= this.#journalBytes && this.#covers(this.#batchBytesMax);
   }
 
-  /** The reserve does not cover another batch and cannot be extended. */
+  /** Whether the reserve is too small for another batch and can't be extended. */
   get isLow(): boolean {
     return this.#isBackingOff && !this.#covers(this.#batchBytesMax);
   }
 
-  /** The reserve does not cover another request. */
+  /** Whether the reserve is too small for even one more request. */
   get isExhausted(): boolean {
     return !this.#covers(this.#requestBytes);
   }
@@ -77,7 +80,7 @@ export class DiskReserve {
   /** Reserves space for a batch. If the disk is full, waits for `checkpointing`, which removes old segments. */
   async extend(checkpointing: Promise<void> | undefined): Promise<void> {
     const { journal, clock } = this.#options;
-    // Reserves the next owner's segment first, so that the checkpoint files cannot take its space.
+    // Reserve the next owner's segment first, so that the checkpoint files can't take its space.
     const isCovered =
       this.#covers(this.#batchBytesMax) ||
       ((await this.#succeeds(journal.reserve())) && (await this.#extendCheckpoints()));
@@ -92,16 +95,16 @@ export class DiskReserve {
   }
 
   get #isBackingOff(): boolean {
-    // Every put calls this, so it avoids reading the clock, which is the slowest part.
+    // This runs on every put, so skip the relatively slow clock read when possible.
     return this.#retryAtMs > 0 && this.#options.clock.now() < this.#retryAtMs;
   }
 
-  /** Whether the next checkpoint has space for the table after `changedBytes` of changes. */
+  /** Returns whether the next checkpoint will still fit after `changedBytes` of changes. */
   #covers(changedBytes: number): boolean {
     const { checkpoints, table } = this.#options;
     const hasRoom = (tableBytes: number): boolean =>
       checkpoints.hasRoomFor(tableBytes + GROWTH_FACTOR * changedBytes);
-    // `recordBytes` is exact but slow, because it adds up all indexes. `usedBytes` is never less, so it comes first.
+    // Try `usedBytes` first as a cheap upper bound. `recordBytes` is exact, but sums every index.
     return hasRoom(table.usedBytes) || hasRoom(table.recordBytes);
   }
 
@@ -118,7 +121,7 @@ export class DiskReserve {
     );
   }
 
-  /** Returns false if the disk is full, or if the process can open no file for the moment. */
+  /** Returns false if the disk is full, or if the process temporarily can't open files. */
   async #succeeds(attempt: Promise<void>): Promise<boolean> {
     try {
       await attempt;
@@ -131,12 +134,12 @@ export class DiskReserve {
   }
 }
 
-/** The largest possible batch: a full one, and one more request. */
+/** Returns the largest possible batch size, which is a full batch plus one more request. */
 function batchBytesMax(batchBytes: number, requestBytes: number): number {
   return Math.ceil((1 + OVERHEAD_PART) * batchBytes + 1.25 * requestBytes);
 }
 
-/** Size of the first journal segment: space for any batch, but small for stores with little use. */
+/** Sizes the first journal segment to fit any batch while keeping lightly used stores small. */
 export function firstSegmentBytes(batchBytes: number, requestBytesMax: number): number {
   return Math.ceil((1.3 * batchBytesMax(batchBytes, requestBytesMax)) / batchBytes) * batchBytes;
 }

@@ -1,16 +1,16 @@
 /**
- * The names of the files in a store's directory.
+ * File names in a store's directory. A term is a number that increases with each new owner.
  *
- *   owner-<term>                   names the owner of the directory; see `owner.ts`
- *   former-<term>-<random>         the link of a former owner, until it is proven that this one has ended
- *   checkpoint-<term>-<sequence>   the whole table after the batch with this sequence number
- *   journal-<term>-<number>        the batches since then, in segments
- *   spare-<term>                   reserved disk space for the next checkpoint
- *   held-<term>                    the same, but the former owner may still write to it
- *   spare-journal                  an empty segment for the journal of the next owner
- *   epoch                          how far the store has come; see `progress-file.ts`
- *   draft-…                        a file that a process is writing
- *   *.sock, process-…              sockets of owners, and of all processes that share the directory
+ *   owner-<term>                  a link that identifies the current owner (see `owner.ts`)
+ *   former-<term>-<random>        a previous owner's link, kept until it's known to have exited
+ *   checkpoint-<term>-<sequence>  the whole table as of the batch with this sequence number
+ *   journal-<term>-<number>       a segment of batches written since the checkpoint
+ *   spare-<term>                  disk space reserved for the next checkpoint
+ *   held-<term>                   a spare file that a previous owner might still write to
+ *   spare-journal                 an empty journal segment reserved for the next owner
+ *   epoch                         the store's latest known position (see `progress-file.ts`)
+ *   draft-…                       a file that's still being written
+ *   *.sock, process-…             sockets for owners, and for every process sharing the directory
  */
 import { readdirSync, rmSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -39,12 +39,12 @@ export function spareFile(term: number): string {
   return `spare-${term}`;
 }
 
-/** The name of the spare file while its process has it open. */
+/** The spare file's name while its process has it open. */
 export function draftCheckpointFile(term: number): string {
   return `draft-checkpoint-${term}`;
 }
 
-/** The name of that file after a takeover, for as long as the former owner may write to it. */
+/** The spare file's name after a takeover, while the previous owner might still write to it. */
 export function heldFile(term: number): string {
   return `held-${term}`;
 }
@@ -53,17 +53,17 @@ export const SPARE_JOURNAL = 'spare-journal';
 const SEGMENT = /^journal-(\d+)-(\d+)$/;
 const CHECKPOINT = /^checkpoint-(\d+)-(\d+)$/;
 
-/** The journal segments in the order in which they were written. */
+/** Lists the journal segments, oldest first. */
 export function segmentsIn(directory: string): SegmentName[] {
   return numbersIn(directory, SEGMENT).map(([term, number]) => ({ term, number }));
 }
 
-/** The checkpoints, oldest first. */
+/** Lists the checkpoints, oldest first. */
 export function checkpointsIn(directory: string): CheckpointName[] {
   return numbersIn(directory, CHECKPOINT).map(([term, sequence]) => ({ term, sequence }));
 }
 
-/** The terms of all owners that a link names, oldest first. */
+/** Lists the terms of all `owner-` links, oldest first. */
 export function ownerTermsIn(directory: string): number[] {
   return numbersIn(directory, /^owner-(\d+)$/).map(([term]) => term);
 }
@@ -72,16 +72,19 @@ export function formerOwnersIn(directory: string): [term: number, random: number
   return numbersIn(directory, /^former-(\d+)-(\d+)$/);
 }
 
-/** Files that an empty directory may contain: of an interrupted start, a mount point, or an editor. */
+/**
+ * Files to ignore when checking that a directory is empty. They come from interrupted startups,
+ * mount points, and editors.
+ */
 export const HARMLESS: RegExp =
   /^(\..*|lost\+found|epoch|(owner|former)-[\d-]+|draft-.*|(spare|held)-.*|process-[0-9a-f]+|.*\.sock~?)$/;
 
-/** Removes segments that a checkpoint has made superfluous. */
+/** Removes segments that a checkpoint has made obsolete. */
 export async function removeSegmentsBefore(directory: string, first: SegmentName): Promise<void> {
   for (const name of segmentsIn(directory)) {
     if (!isBefore(name, first)) continue;
     await rm(join(directory, segmentFile(name)), { force: true }).catch((error) => {
-      // Windows may list a deleted segment, and refuse all access to it, until a paused former owner closes it.
+      // Windows may list a deleted segment but deny access until a paused previous owner closes it.
       if (!isBusy(error)) throw error;
     });
   }
@@ -99,7 +102,7 @@ function numbersIn(directory: string, pattern: RegExp): [number, number][] {
     .sort((a, b) => a[0] - b[0] || a[1] - b[1]);
 }
 
-/** Removes the unfinished files of owners before `term`. */
+/** Removes unfinished files left by owners before `term`. */
 export function removeLeftovers(directory: string, term: number): void {
   for (const name of readdirSync(directory)) {
     const [, found] = /^draft-(?:journal|epoch)-([0-9]+)/.exec(name) ?? [];

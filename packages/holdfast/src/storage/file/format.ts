@@ -1,43 +1,49 @@
-/** What the files of a store must know about the records in its table. A directory has one format for good. */
+/**
+ * Describes what the file layer needs to know about a table's records. A directory's format never
+ * changes.
+ */
 import type { Bytes } from '../../base/bytes.ts';
 import type { Table, TableReader } from '../table.ts';
 
-/** Checkpoints store the index of the name. */
+/** Don't reorder these, because checkpoints store the format as an index into this list. */
 export const FORMAT_NAMES = ['server', 'locks'] as const;
 export type FormatName = (typeof FORMAT_NAMES)[number];
 
 export interface Format {
   readonly name: FormatName;
-  /** A batch takes no more commits at this size. The disk space that a store reserves is in proportion to it. */
+  /** The size at which a batch stops accepting commits. Reserved disk space scales with it. */
   readonly batchBytes: number;
   readonly log?: LogEncoding;
-  /** `undefined` if the table has granted no token in this format. */
+  /** Returns `undefined` if the table hasn't issued any tokens in this format. */
   progress(table: TableReader): Progress | undefined;
-  /** For a backup or a copy: makes all later tokens higher than the known ones, and lets no session be renewed. */
+  /**
+   * Starts a new epoch in a restored or copied table. Future tokens will be higher than all known
+   * ones, and existing sessions can't be renewed.
+   */
   beginEpoch(table: Table, known: KnownEpoch, wallMs: number): Progress;
 }
 
 interface Progress {
-  /** 0 in a format without epoch numbers. */
+  /** Always 0 if the format doesn't number its epochs. */
   readonly epochNumber: number;
   /** The highest token. */
   readonly revision: number;
 }
 
 export interface KnownEpoch extends Progress {
-  /** Wall-clock time of the last record about the store. */
+  /** The wall-clock time when the store's progress was last recorded. */
   readonly atMs: number;
 }
 
-/** For a table with a log of its own changes, which the journal need not store a second time. */
+/** Describes a table's own change log, so that the journal can avoid storing each change twice. */
 export interface LogEncoding {
   isLogKey(key: Bytes): boolean;
-  /** The key as the log names it; `undefined` if its changes are not logged. */
+  /** Returns the key as it appears in the log, or `undefined` if its changes aren't logged. */
   loggedKey(key: Bytes): Bytes | undefined;
-  /** The number of changes in a record of the log. */
+  /** Returns the number of changes in a log record. */
   count(record: Bytes): number;
   encode(changes: readonly KeyChange[]): Bytes;
-  /** The size of the log in memory. */
+  /** Returns the log's size in memory. */
   bytes(table: TableReader): number;
 }
 

@@ -1,4 +1,4 @@
-/** Loads a store from its newest checkpoint and the journal. Changes no file. */
+/** Loads a store from its newest checkpoint and the journal, without modifying any files. */
 
 import { OrderedTable } from '../table/ordered-table.ts';
 import { loadCheckpoint } from './checkpoint/format.ts';
@@ -9,22 +9,24 @@ import { applyChanges } from './journal/changes.ts';
 import { type Recovered, recover } from './journal/recovery.ts';
 import { isOriginal, readDirectoryId, readProgressFile } from './progress-file.ts';
 
-/** At opening, the data without past revisions may exceed the quota by this much, so that a full store can be reopened. */
+/**
+ * How far live data may exceed the quota at startup, so that a full store can still be reopened.
+ */
 const QUOTA_SLACK = 1.25;
 const QUOTA_SLACK_BYTES = 2 ** 25;
 /**
- * The allowance for past revisions at opening. The log always keeps the newest changes with their old and new
- * values, even beyond its limit.
+ * Extra allowance for past revisions at startup. The log always retains the latest changes with
+ * their old and new values, even if that exceeds its size limit.
  */
 const PAST_REVISIONS_BYTES_MAX = 2 ** 28;
 
 export interface Loaded extends Recovered {
   readonly table: OrderedTable;
-  /** The checkpoint was written in another directory, of which this one is a copy. */
+  /** Whether the checkpoint was written in another directory and copied here. */
   readonly isForeign: boolean;
 }
 
-/** With a `quotaBytes` of 0 there is no limit. */
+/** Loads the store. A `quotaBytes` of 0 means no limit. */
 export async function loadStore(
   directory: string,
   { name, log }: Format,

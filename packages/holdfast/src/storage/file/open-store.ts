@@ -1,4 +1,4 @@
-/** Opens a store: takes the directory over, loads the data, and starts a journal. */
+/** Opens a store by taking ownership of its directory, loading the data, and starting a journal. */
 import { randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
 import type { LocalSocket } from '../../base/node/local-socket.ts';
@@ -26,22 +26,22 @@ import {
 import { FileStore } from './store.ts';
 import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
 
-/** Lets a test reach every state of the files with little data. The defaults suit every store. */
+/** Lets tests reach every file state with little data. Real stores should use the defaults. */
 export interface StoreTestOptions {
-  /** The journal grows by at least this much between two checkpoints. */
+  /** Minimum journal growth between checkpoints. */
   readonly checkpointEveryBytes?: number | undefined;
   /** Size of the first journal segment. */
   readonly segmentBytes?: number | undefined;
-  /** The thread that waits for syncs. By default it depends on the speed of the disk. */
+  /** Which thread runs syncs. By default, it depends on the disk's speed. */
   readonly syncThread?: SyncThread | undefined;
 }
 
 export interface OpenStoreOptions extends OwnershipOptions, StoreTestOptions {
   readonly quotaBytes: number;
-  /** The store is always prepared for a request of this size. A commit must announce a larger one. */
+  /** The request size that the store always has room for. Pass larger sizes to `commit`. */
   readonly requestBytesMax: number;
   readonly segmentBytesMax?: number | undefined;
-  /** Dates the new epoch of a copied directory. Ownership always uses the machine's clock. */
+  /** The clock for starting a copied directory's new epoch. Ownership uses the system clock. */
   readonly clock?: Clock | undefined;
 }
 
@@ -51,7 +51,7 @@ export interface OpenedStore {
   readonly socket: LocalSocket;
 }
 
-/** If this many owners have left segments, the next one writes a checkpoint at its start. */
+/** If this many owners have left segments behind, the next one checkpoints at startup. */
 const OWNERS_MAX = 8;
 
 export async function openStore(path: string, options: OpenStoreOptions): Promise<OpenedStore> {
@@ -63,7 +63,7 @@ export async function openStore(path: string, options: OpenStoreOptions): Promis
   } catch (error) {
     await checkpoints.close();
     await owned.close();
-    // After a takeover the successor changes the files, which can look like damage.
+    // If another process took over, its changes to the files can look like corruption.
     throw isOwned(ownership) ? openingFailed(path, error) : ownedElsewhere();
   }
 }
@@ -85,8 +85,9 @@ async function openOwned(
     await checkpoints.adoptSpare();
     removeLeftovers(directory, ownership.term);
   };
-  // Takes the leftovers before the files are read, so that a stopped former owner cannot publish a checkpoint later.
-  // If all former owners have ended, this is postponed, so that a store that fails to load stays unchanged.
+  // Take over leftover files before reading, so a paused previous owner can't publish a checkpoint
+  // later. If all previous owners have exited, wait until after loading instead, so that a store
+  // that fails to load is left untouched.
   if (!(await areFormerOwnersGone())) await takeLeftovers();
   if (!hasStore(directory)) {
     const start = startWithoutJournal(ownership.term, START);
@@ -98,7 +99,7 @@ async function openOwned(
   rewriteLastBatch(directory, loaded);
   await takeLeftovers();
   await checkpoints.prepareSpare();
-  // A store without a state has granted no token.
+  // An empty store hasn't issued any tokens, so it doesn't need a new epoch.
   const isCopy = !isOriginal(directory) && format.progress(loaded.table) !== undefined;
   if (isCopy) {
     const known = {
@@ -134,8 +135,9 @@ async function openOwned(
 }
 
 /**
- * Loads the store. Retries once if a former owner may still be running: that owner may write one more
- * batch, which can look like damage, or replace files by a checkpoint that it has just finished.
+ * Loads the store, retrying once if a previous owner may still be running. That owner could write
+ * one more batch, which can look like corruption, or replace files with a checkpoint that it just
+ * finished.
  */
 async function load(
   { path, areFormerOwnersGone }: OwnedDirectory,
@@ -146,10 +148,10 @@ async function load(
 }
 
 /**
- * Starts the journal of this owner. In three cases it writes a checkpoint first:
- * - The data comes from a copy, and was changed in memory while it was opened.
- * - The disk is full. The checkpoint makes an old segment superfluous, and the journal reuses it.
- * - Many owners ended before their first checkpoint, as in a restart loop, and each has left a segment.
+ * Starts this owner's journal. It writes a checkpoint first in three cases:
+ * - The data came from a copy, so opening it made changes that only exist in memory.
+ * - The disk is full. The checkpoint makes an old segment obsolete, so the journal can reuse it.
+ * - Many owners each left a segment and exited before checkpointing, as in a crash loop.
  */
 async function openJournal(
   { path, directory, ownership, areFormerOwnersGone }: OwnedDirectory,
@@ -188,7 +190,7 @@ async function openJournal(
   const start = startWithoutJournal(ownership.term, position);
   await checkpoints.write(table, { ...start, format: format.name });
   const journal = await Journal.open(options, position, old);
-  // The next checkpoint tries again.
+  // If this fails, the next checkpoint retries it.
   await journal.removeBefore(start.segment).catch(() => {});
   return journal;
 }

@@ -1,4 +1,6 @@
-/** Late takeovers: a process may be stopped after it has read the owner and before it creates its own link. */
+/**
+ * Tests delayed takeovers, where a process pauses between reading the owner and creating its link.
+ */
 import fs, { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
@@ -34,7 +36,7 @@ test('a successor replaces the owner, which notices', () => {
   const first = take(nextTerm(directory));
   first.ensureOwned();
   const second = take(nextTerm(directory));
-  expect(() => first.ensureOwned()).toThrow('another process has taken over');
+  expect(() => first.ensureOwned()).toThrow('Another process has taken over');
   second.ensureOwned();
   expect(ownerOf(directory)).toMatchObject({ term: 2, socket: '2.sock', pid: process.pid });
 });
@@ -44,9 +46,9 @@ test('a late takeover does not replace an owner that came in between', () => {
   const owner = take(nextTerm(directory));
   // What the owner writes meanwhile must not give the late process a higher term.
   writeFileSync(join(directory, segmentFile({ term: owner.term, number: 1 })), '');
-  expect(() => take(late, 'late.sock')).toThrow('took over the store just now');
+  expect(() => take(late, 'late.sock')).toThrow('just took over the store');
   const next = take(nextTerm(directory));
-  expect(() => take(late, 'late.sock')).toThrow('took over the store just now');
+  expect(() => take(late, 'late.sock')).toThrow('just took over the store');
   next.ensureOwned();
   expect(ownerOf(directory)?.socket).toBe('2.sock');
 });
@@ -59,7 +61,7 @@ test('a late takeover whose listing misses all links of its successors does not 
     readdirSync: (path: string) =>
       real.readdirSync(path).filter((name) => name !== `owner-${owner.term}`),
   });
-  expect(() => take(late)).toThrow('took over the store just now');
+  expect(() => take(late)).toThrow('just took over the store');
   owner.ensureOwned();
 });
 
@@ -82,7 +84,7 @@ test('the link of a late process that was killed does not replace that of a stop
   take(1, 'stopped.sock');
   take(2);
   symlinkSync('late.sock', join(directory, 'owner-1'));
-  // Files that are no sockets refuse connections, like the sockets of killed processes.
+  // Connecting to a regular file fails the same way as connecting to a dead process's socket.
   for (const name of ['late.sock', '2.sock']) writeFileSync(join(directory, name), '');
   take(3);
   expect(await forgetEndedOwners(directory)).toBe(false);

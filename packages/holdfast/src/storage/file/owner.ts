@@ -1,12 +1,13 @@
 /**
- * Ownership of a store's directory. Each owner has a term, which is higher than those of all earlier owners.
- * The symbolic link `owner-<term>` with the highest term names the owner: its socket, process id and host.
- * Creating a link is atomic, fails if it exists, and needs no disk space.
+ * Tracks which process owns a store's directory. Each owner has a term, a number higher than every
+ * earlier owner's. The `owner-<term>` symlink with the highest term records the current owner's
+ * socket, process ID, and host. We use a symlink because creating one is atomic, fails if it
+ * already exists, and doesn't need disk space.
  *
- * A process that takes over renames the link of the former owner, and reads the journal after that. An
- * owner checks its link after each sync, and acknowledges the batch only if the link is still there. So
- * every acknowledged batch is read by the successor, which never has to wait for a stopped owner. The lock
- * of `base/node/process-lock.ts` would make it wait.
+ * To take over, a process renames the previous owner's link and then reads the journal. Owners
+ * check their link after every sync, and only acknowledge the batch if the link is still there. The
+ * successor therefore sees every acknowledged batch without having to wait for a paused owner, as
+ * it would with the lock in `base/node/process-lock.ts`.
  */
 
 import { randomInt } from 'node:crypto';
@@ -27,13 +28,15 @@ import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, formerOwnersIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';
 import { recordedTerm } from './progress-file.ts';
 
-/** ext4 stores the target of a link of up to 59 bytes in the inode, so the link needs no disk block. */
+/** ext4 stores link targets of up to 59 bytes in the inode, so they don't need a disk block. */
 const LINK_BYTES_MAX = 59;
-/** For how long an owner answers reads without checking its link again. */
+/** How long an owner serves reads without rechecking its link. */
 const OWNERSHIP_CACHE_MS = 1;
-/** How long a new owner waits before its first answer. It must exceed `OWNERSHIP_CACHE_MS`. */
+/** How long a new owner waits before serving requests. It must exceed `OWNERSHIP_CACHE_MS`. */
 export const TAKEOVER_WAIT_MS = 5;
-/** After so long without a check, an owner also looks for the link of a successor. */
+/**
+ * If this much time has passed since its last check, an owner also looks for a successor's link.
+ */
 const PAUSE_MS = 20;
 const NO_SOCKET = 'unknown.sock';
 
@@ -49,7 +52,7 @@ export function ownerText({ pid, host }: Owner): string {
   return `process ${pid} on host ${host}`;
 }
 
-/** The newest owner, which may have ended; `undefined` if there was none. */
+/** Returns the latest owner, which may have exited, or `undefined` if there has never been one. */
 export function ownerOf(directory: string): Owner | undefined {
   const term = ownerTermsIn(directory).at(-1);
   if (term === undefined) return undefined;
@@ -60,13 +63,14 @@ export function ownerOf(directory: string): Owner | undefined {
 }
 
 /**
- * Removes the links of former owners that have ended. Returns true if no link with a term of `sinceTerm` or higher
- * remains. If the socket of an owner is missing, its link stays until no file of that term or an earlier one is left.
+ * Removes the links for previous owners that have exited, and returns true if none remain from
+ * `sinceTerm` or later. If an owner's socket is missing, we can't tell whether it exited, so its
+ * link stays until all files from its term and earlier are gone.
  */
 export async function forgetEndedOwners(directory: string, sinceTerm = 0): Promise<boolean> {
   for (const [term, random] of formerOwnersIn(directory)) {
     const link = formerPath(directory, term, random);
-    // On Windows the record is a file, which is empty until its process has written it.
+    // On Windows, the record is a regular file, so it's empty until its process writes to it.
     const socket = readRecord(link)?.split(' ')[0] || NO_SOCKET;
     const liveness = await probeSocket(directory, socket);
     if (liveness === 'alive') continue;
@@ -81,7 +85,7 @@ export async function forgetEndedOwners(directory: string, sinceTerm = 0): Promi
   return formerOwnersIn(directory).every(([term]) => term < sinceTerm);
 }
 
-/** What the files of a store need of an `Ownership`. */
+/** The subset of `Ownership` that the journal and checkpoints need. */
 export type OwnerCheck = Pick<Ownership, 'term' | 'ensureOwned'>;
 
 export class Ownership {
@@ -98,7 +102,7 @@ export class Ownership {
     this.#clock = clock;
   }
 
-  /** Takes over with a term from `nextTerm`. Throws `store-in-use` if another process was faster. */
+  /** Takes over with a term from `nextTerm`. Throws `store-in-use` if another process wins. */
   static take(
     directory: string,
     term: number,
@@ -109,25 +113,26 @@ export class Ownership {
     writeRecord(ownership.#path, record);
     const others = ownerTermsIn(directory).filter((one) => one !== term);
     if (Math.max(...others, newestTermOfData(directory)) >= term) {
-      // This process was stopped before it created the link, and others have owned the directory since.
+      // We were paused before creating the link, and others have owned the directory since then.
       rmSync(ownership.#path, { force: true });
       throw ownedElsewhere();
     }
-    // A directory listing is not atomic, so a late process may miss the link of a successor. But successors rename
-    // the oldest link first. So the link of the late process is gone by then, and its `ensureOwned` fails.
+    // Directory listings aren't atomic, so a delayed process may miss a successor's link. That's
+    // safe because successors rename the oldest link first. The delayed process's own link is
+    // already gone by then, so its `ensureOwned` fails.
     for (const older of others)
       unlessMissing(() => renameSync(recordPath(directory, older), formerPath(directory, older)));
-    // Without an earlier link, the socket of the former owner is unknown. That owner may still be running.
+    // With no earlier link, we don't know the previous owner's socket, so assume it may be running.
     if (others.length === 0 && term > 1) writeRecord(formerPath(directory, term - 1), NO_SOCKET);
     syncDirectorySync(directory);
     return ownership;
   }
 
-  /** Throws when another process has taken over. */
+  /** Throws if another process has taken over. */
   ensureOwned(): void {
     const startMs = this.#clock.now();
     if (readRecord(this.#path) !== this.#record) throw fencedOut();
-    // During a long pause, the link may have been removed and then put back from a copy.
+    // During a long pause, our link may have been removed and then restored from a copy.
     if (startMs > this.#trustedUntilMs + PAUSE_MS && this.#hasSuccessor()) throw fencedOut();
     this.#trustedUntilMs = startMs + OWNERSHIP_CACHE_MS;
   }
@@ -141,7 +146,7 @@ export class Ownership {
     }
   }
 
-  /** Like `ensureOwned`, for reads: the result is cached for `OWNERSHIP_CACHE_MS`. */
+  /** Like `ensureOwned`, but caches the result for `OWNERSHIP_CACHE_MS`. Use it only for reads. */
   ensureReadable(): void {
     if (this.#clock.now() >= this.#trustedUntilMs) this.ensureOwned();
   }
@@ -160,7 +165,7 @@ function recordPath(directory: string, term: number): string {
   return join(directory, `owner-${term}`);
 }
 
-/** The name has a random part, because a late process's link with the same term must not replace the first link. */
+/** The random suffix stops a delayed process's link from overwriting another with the same term. */
 function formerPath(directory: string, term: number, random = randomInt(2 ** 47)): string {
   return join(directory, `former-${term}-${random}`);
 }
@@ -180,16 +185,16 @@ function readRecord(path: string): string | undefined {
 }
 
 /**
- * The term with which a process can take over. Call this before `ownerOf`: an owner that appears in between
- * then has at least this term, and taking over fails.
+ * Returns the term to use for a takeover. Call this before `ownerOf`, so that any owner that
+ * appears in between has at least this term and makes the takeover fail.
  */
 export function nextTerm(directory: string): number {
   return Math.max(...ownerTermsIn(directory), newestTermOfData(directory)) + 1;
 }
 
 /**
- * The term of the newest owner that has left data. A backup program may copy the directory without its
- * links, and before a restore the progress file may be the only file left.
+ * Returns the newest term that appears in the store's data. The links alone aren't enough, because
+ * backup tools may skip them, and before a restore, the progress file may be all that's left.
  */
 function newestTermOfData(directory: string): number {
   const segment = segmentsIn(directory).at(-1)?.term ?? 0;

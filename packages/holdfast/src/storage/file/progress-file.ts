@@ -1,14 +1,14 @@
 /**
- * The progress file records how far the store has come, separately from its data. Data that is behind this record
- * comes from an older copy, which would grant tokens a second time.
+ * The progress file records the store's latest position separately from its data. If the data is
+ * behind that position, it must come from an older copy, and using it would reissue tokens.
  *
- * Each of the last five owners has its own line, and readers take the highest value of each field. So a
- * former owner that resumes cannot undo the records of its next four successors.
+ * Each of the last five owners has its own line, and readers take the maximum of each field. That
+ * way, a paused owner that resumes can't overwrite what its next four successors recorded.
  *
- * One more line identifies the file itself by its inode, so that a copied directory is noticed. It is
- * written last, after the data of a new, copied or restored store is durable. If it is missing or wrong,
- * the data may be stale, and the next start begins a new epoch. Checkpoints store the same id, so that a
- * checkpoint from another directory is detected.
+ * A final line identifies the file by its inode, so we can detect a copied directory. This line is
+ * written last, once a new, copied, or restored store's data is durable. If it's missing or wrong,
+ * the data may be stale, so the next startup begins a new epoch. Checkpoints store the same ID,
+ * which lets us detect a checkpoint from another directory.
  */
 import { fdatasyncSync, linkSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
@@ -25,7 +25,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { EPOCH_NUMBER_MAX } from '../../model/new-epoch.ts';
 import { damagedFile } from './errors.ts';
 
-/** This name is part of the stored format, as is the same word before the epoch number of each line. */
+/** This name is part of the on-disk format, and so is the word "epoch" that starts each line. */
 export const PROGRESS_FILE = 'epoch';
 /** All lines fit into one sector, which a disk writes atomically. */
 const LINES = 5;
@@ -36,13 +36,13 @@ const INODE_LINE_LENGTH = 32;
 export interface ProgressRecord {
   /** The highest epoch number this directory has seen. */
   readonly epochNumber: number;
-  /** The term of the newest owner that may have answered a request. */
+  /** The term of the newest owner that may have served a request. */
   readonly term: number;
-  /** Number of an acknowledged batch; up to about a second behind. */
+  /** The sequence number of an acknowledged batch. It lags by up to about a second. */
   readonly sequence: number;
   /**
-   * The highest revision; it lags like `sequence`. It may be ahead of the clock, from which a restored
-   * store derives its first revision.
+   * The highest revision, which lags like `sequence`. A restore normally derives its first revision
+   * from the clock, so it needs this in case revisions were ahead of the clock.
    */
   readonly revision: number;
 }
@@ -62,13 +62,13 @@ function readLines(directory: string): string[] | undefined {
   return text?.split('\n').filter((line) => line.trim() !== '');
 }
 
-/** Whether the inode line matches this directory. False for a copy, or if the line was never written. */
+/** Returns whether the inode line matches. It's false in a copy, or if the line is missing. */
 export function isOriginal(directory: string): boolean {
   const line = readLines(directory)?.find((one) => INODE_LINE.test(one));
   return line?.trimEnd() === inodeLine(directory).trimEnd();
 }
 
-/** Writes the inode line. Call this when the data of a new store or a new epoch is durable. */
+/** Writes the inode line. Call this once the data for a new store or epoch is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
   withFile(join(directory, PROGRESS_FILE), 'r+', (fd) => {
@@ -82,8 +82,9 @@ function inodeLine(directory: string): string {
 }
 
 /**
- * Derives an id from the progress file; 0 if it is missing. A copy gets another id, because its file has
- * another inode, or at least another creation time, which no program can set.
+ * Derives a directory ID from the progress file, or returns 0 if the file is missing. A copy gets a
+ * different ID because its file has a different inode, or at least a different creation time, which
+ * programs can't set.
  */
 export function readDirectoryId(directory: string): number {
   const stats = statSync(join(directory, PROGRESS_FILE), { bigint: true, throwIfNoEntry: false });
@@ -91,14 +92,14 @@ export function readDirectoryId(directory: string): number {
 }
 
 /**
- * Opens the progress file for writing, so that the directory id is stable afterwards. An overlay file system
- * copies a file when it is first opened for writing, which changes the id.
+ * Stabilizes the directory ID by opening the progress file for writing. An overlay file system
+ * copies a file the first time it's opened for writing, which would otherwise change the ID later.
  */
 export function settleDirectoryId(directory: string): void {
   unlessMissing(() => withFile(join(directory, PROGRESS_FILE), 'r+', () => {}));
 }
 
-/** When the file was last written; 0 if there is none. */
+/** Returns when the file was last written, or 0 if it doesn't exist. */
 export function progressFileWrittenAtMs(directory: string): number {
   return statSync(join(directory, PROGRESS_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
@@ -131,9 +132,9 @@ function formatLine({ epochNumber, term, sequence, revision }: ProgressRecord): 
 }
 
 /**
- * Raises the recorded numbers to at least `reached`; never lowers them. `term` is the term of this process,
- * and selects the line to write. The file is overwritten in place, because a full disk has no room for
- * another one. Without `sync` a power cut may undo the record.
+ * Advances the recorded values to at least `reached`, and never lowers them. `term` is this
+ * process's term, which determines the line to write. The file is overwritten in place so that this
+ * works on a full disk. If `sync` is false, a power failure may undo the update.
  */
 export function raiseProgressFile(
   directory: string,
@@ -145,7 +146,7 @@ export function raiseProgressFile(
   const line = formatLine(highest(known ?? NO_RECORD, reached));
   const at = (term % LINES) * LINE_LENGTH;
   if (!known) {
-    // Another owner may have created the file meanwhile.
+    // Another owner may have just created the file.
     if (!create(directory, term, line, at)) raiseProgressFile(directory, term, reached, { sync });
   } else if (line !== formatLine(known)) {
     withFile(join(directory, PROGRESS_FILE), 'r+', (fd) => {
@@ -155,7 +156,7 @@ export function raiseProgressFile(
   }
 }
 
-/** 0 if the file is missing or damaged. `readProgressFile` reports damage. */
+/** Returns 0 if the file is missing or corrupt, leaving `readProgressFile` to report corruption. */
 export function recordedTerm(directory: string): number {
   try {
     return readProgressFile(directory)?.term ?? 0;
@@ -170,8 +171,9 @@ export function removeProgressFile(directory: string): void {
 }
 
 /**
- * Creates the file with space for the inode line, which is written later. Returns false if it exists. Each
- * owner has its own draft, so a stopped owner that resumes does not overwrite the file of its successor.
+ * Creates the file, leaving room to write the inode line later. Returns false if it already exists.
+ * Each owner uses its own draft, so a paused owner that resumes can't overwrite its successor's
+ * file.
  */
 function create(directory: string, term: number, line: string, at: number): boolean {
   const blank = `${' '.repeat(LINE_LENGTH - 1)}\n`.repeat(LINES);
@@ -195,7 +197,7 @@ function create(directory: string, term: number, line: string, at: number): bool
   return true;
 }
 
-/** Writes bytes, because Deno ignores the position if it is given a string. */
+/** Converts to bytes first, because Deno ignores the position when it's given a string. */
 function writeAt(fd: number, text: string, position: number): void {
   const bytes = Buffer.from(text);
   writeSync(fd, bytes, 0, bytes.length, position);

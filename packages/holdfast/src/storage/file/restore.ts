@@ -1,8 +1,8 @@
 /**
- * Restores a store from the table of a backup. One rename replaces the old store by the new one.
+ * Restores a store from a backup's table, replacing the old store with a single atomic rename.
  *
- * New tokens are above each of these: those of the backup, those used in this directory, the clock, and `above`.
- * The new epoch number and revision are recorded before the rename.
+ * New tokens will be higher than every token in the backup, every token recorded in this directory,
+ * the clock, and `above`. The new epoch number and revision are recorded before the rename.
  */
 import { EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -28,7 +28,9 @@ import { takeDirectory } from './take-directory.ts';
 
 export interface RestoreOptions {
   readonly format: Format;
-  /** New tokens are above this one. Needed if the former store was ahead of this machine's clock. */
+  /**
+   * A floor for new tokens. Set it if the old store's tokens were ahead of this machine's clock.
+   */
   readonly above?: Token;
   readonly clock?: Clock;
   readonly allowFuse?: boolean;
@@ -36,12 +38,12 @@ export interface RestoreOptions {
 
 export interface Restored {
   readonly epochNumber: number;
-  /** The first revision of the restored epoch. Everything before it counts as compacted. */
+  /** The new epoch's first revision. All earlier revisions are treated as compacted. */
   readonly revision: number;
   readonly records: number;
 }
 
-/** Restores the backup to `path`, which must be missing, empty, or a store that no process uses. */
+/** Restores the backup to `path`, which must be missing, empty, or a store that isn't in use. */
 export async function restoreTable(
   table: OrderedTable,
   path: string,
@@ -73,7 +75,7 @@ export async function restoreTable(
   }
 }
 
-/** If the progress file is damaged, only the operator can know how far tokens have risen. */
+/** Reads the progress file. If it's corrupt, only the operator can know how high the tokens got. */
 function knownProgress(directory: string, above: number): ProgressRecord {
   try {
     return readProgressFile(directory) ?? NO_RECORD;
@@ -85,8 +87,8 @@ function knownProgress(directory: string, above: number): ProgressRecord {
     }
     throw new HoldfastError(
       'corrupt',
-      'the file "epoch" of the store is damaged; it records how far tokens have risen. Restore ' +
-        'with --above and the highest token that a guard has seen',
+      'The store\'s "epoch" file is damaged, so the highest token issued is unknown. Restore ' +
+        'with --above set to the highest token that any guard has seen.',
       { cause: error },
     );
   }

@@ -1,9 +1,10 @@
 /**
- * The durable store. The whole table is in memory. Each batch of changes is appended to a journal. From time
- * to time the table is written to a checkpoint, after which the older part of the journal is removed.
+ * The durable store. It keeps the whole table in memory and appends each batch of changes to a
+ * journal. Periodically, it writes the table to a checkpoint and deletes the older part of the
+ * journal.
  *
- * Commits change the table at once. Readers see the state before a batch until the batch is synced and this
- * process is known to own the directory still.
+ * Commits modify the table immediately, but readers keep seeing the previous state until the batch
+ * is synced and we've confirmed that this process still owns the directory.
  */
 import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
@@ -26,28 +27,32 @@ import { isOwned } from './owner.ts';
 import { type ProgressRecord, raiseProgressFile } from './progress-file.ts';
 import type { OwnedDirectory } from './take-directory.ts';
 
-/** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
+/** Checkpoint once the journal grows by this much or by `CHECKPOINT_PART`, whichever is larger. */
 const CHECKPOINT_BYTES = 2 ** 25;
-/** A fraction of the table's size. A longer journal of small changes would replay more slowly than the table loads. */
+/**
+ * A fraction of the table's size. Beyond this, replaying a journal of small changes would take
+ * longer than loading the table.
+ */
 const CHECKPOINT_PART = 1 / 8;
-/** Before the store closes, a checkpoint is due after this fraction of the usual journal growth. */
+/** When the store is about to close, checkpoint after just this fraction of the usual growth. */
 const CLOSING_PART = 1 / 8;
 /**
- * While a checkpoint is written, the journal should grow by at most this fraction of `#checkpointDistance`,
- * because a restart replays that part. Otherwise the checkpoint speeds up.
+ * How much the journal may grow during a checkpoint, as a fraction of `#checkpointDistance`. A
+ * restart has to replay that growth, so the checkpoint speeds up if the journal grows any faster.
  */
 const OVERLAP_PART = 1 / 4;
 /**
- * A checkpoint keeps removed records in memory. So the table's growth is limited meanwhile: a sixteenth of its quota
- * from the start, and another quarter in proportion to the checkpoint's progress. Commits beyond that wait.
+ * Limits on table growth during a checkpoint, which pins deleted records in memory. The table may
+ * grow by a sixteenth of its quota right away, plus another quarter as the checkpoint progresses.
+ * Beyond that, commits have to wait.
  */
 const GROWTH_AT_ONCE = 1 / 16;
 const GROWTH_IN_PROPORTION = 1 / 4;
-/** For how long batches may follow each other before the event loop runs. */
+/** How long batches may run back to back before yielding to the event loop. */
 const TURN_MS = 1;
-/** How far the progress file may be behind the journal. */
+/** How far the progress file may lag behind the journal. */
 const PROGRESS_FILE_LAG_MS = 1_000;
-/** The minimum time between checks that the journal still exists. Replacing the directory by a copy takes longer. */
+/** Minimum time between checks that the journal still exists. Swapping in a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions extends OwnedDirectory {
@@ -58,7 +63,7 @@ export interface FileStoreOptions extends OwnedDirectory {
   readonly checkpoints: Checkpoints;
   readonly quotaBytes: number;
   readonly requestBytesMax: number;
-  /** Bytes that former owners have written to the journal since the last checkpoint. */
+  /** Journal bytes that previous owners wrote since the last checkpoint. */
   readonly olderJournalBytes: number;
   readonly checkpointEveryBytes?: number | undefined;
   readonly syncThread?: SyncThread | undefined;
@@ -68,24 +73,24 @@ export class FileStore implements Store {
   readonly #options: FileStoreOptions;
   readonly #syncPolicy: SyncPolicy;
   readonly #reserve: DiskReserve;
-  /** The commit that is not evaluated yet. */
+  /** The commit that's waiting to run. */
   #waiting: PendingCommit | undefined;
-  /** The batch that is evaluated and not written yet. */
+  /** The batch that has run but hasn't been written yet. */
   #open: Batch | undefined;
-  /** The batch that is written and not synced yet. */
+  /** The batch that's been written but not synced yet. */
   #inFlight: Batch | undefined;
-  /** Settles when the batch in flight has been synced, or has failed. */
+  /** Settles when the in-flight batch is synced or fails. */
   #writing: Promise<void> | undefined;
   #spareBuffer: Bytes | undefined;
   #isEvaluating = false;
   #isScheduled = false;
-  /** A batch was evaluated since the event loop last ran. */
+  /** Whether a batch has already run in this turn of the event loop. */
   #hadTurn = false;
   #yieldAtMs = 0;
   #reserving: Promise<void> | undefined;
   #checkpointing: Promise<void> | undefined;
   #checkpointedBytes: number;
-  /** While the table uses more memory than this, commits wait for the next chunk of the checkpoint. */
+  /** Above this memory usage, commits wait for the checkpoint to write its next chunk. */
   #usedBytesMax = Number.POSITIVE_INFINITY;
   #dataVersion = 0;
   #failure: HoldfastError | undefined;
@@ -103,11 +108,11 @@ export class FileStore implements Store {
     this.#reserve = new DiskReserve({ ...options, batchBytes: options.format.batchBytes });
     this.#checkpointedBytes = -options.olderJournalBytes;
     this.#acknowledged = options.journal.position;
-    // Former owners may have left a long journal.
+    // Previous owners may have left a long journal.
     this.#checkpointIfDue();
   }
 
-  /** The durable table. Throws when another process has taken over. */
+  /** The table's durable state. Throws if another process has taken over. */
   get committed(): TableReader {
     this.ensureReadable();
     return this.#durable;
@@ -117,9 +122,10 @@ export class FileStore implements Store {
     return (this.#inFlight ?? this.#open)?.before.materialize() ?? this.#options.table;
   }
 
-  /** Throws when another process has taken over. The check is cached, so it is cheap. */
+  /** Throws if another process has taken over. The check is cached, so it's cheap. */
   ensureReadable(): void {
-    if (this.#isEvaluating) throw new Error('a commit must read the table that it gets');
+    if (this.#isEvaluating)
+      throw new Error('a commit must read from the table passed to its callback');
     if (this.#closing) throw backendClosed();
     try {
       this.#options.ownership.ensureReadable();
@@ -156,7 +162,7 @@ export class FileStore implements Store {
     return this.#durable.snapshot();
   }
 
-  /** Reserves disk space for a request of `requestBytes` first. If that fails, `callback` sees `isDiskFull`. */
+  /** Reserves disk space for `requestBytes` first. If that fails, `callback` sees `isDiskFull`. */
   commit<T>(callback: (table: Table) => T, requestBytes = 0): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
     if (this.#closing) return Promise.reject(backendClosed());
@@ -171,14 +177,14 @@ export class FileStore implements Store {
     });
   }
 
-  /** Raises the numbers in the progress file. Throws when another process has taken over. */
+  /** Advances the progress file. Throws if another process has taken over. */
   record(reached: Partial<ProgressRecord>, options?: { readonly sync: boolean }): void {
     const { directory, ownership } = this.#options;
     ownership.ensureOwned();
     raiseProgressFile(directory, ownership.term, reached, options);
   }
 
-  /** Shortens the journal while commits go on, so that the next start has little to replay. */
+  /** Checkpoints while still accepting commits, so the next startup has little to replay. */
   async prepareClose(): Promise<void> {
     await this.#checkpointing;
     if (this.#failure || this.#closing) return;
@@ -200,8 +206,8 @@ export class FileStore implements Store {
         this.#idle = resolve;
       });
     }
-    // Other processes wait for this one, and the journal has all changes. So only a small table gets a last
-    // checkpoint, which makes the next start faster.
+    // A final checkpoint speeds up the next startup, but only write one for a small table. Other
+    // processes are waiting for us, and the journal already has every change.
     const isSmall = !this.#failure && table.usedBytes < checkpointEveryBytes;
     if (!isSmall) await checkpoints.close();
     await this.#writing;
@@ -216,7 +222,7 @@ export class FileStore implements Store {
     await journal.close();
   }
 
-  /** The first batch of an event-loop turn is evaluated at once. `#planNextTurn` starts the later ones. */
+  /** Runs the first batch in an event loop turn right away. `#planNextTurn` starts the rest. */
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -231,12 +237,12 @@ export class FileStore implements Store {
     const commit = hasMemory ? this.#waiting : undefined;
     if (commit && this.#reserve.isReady) this.#evaluate(commit);
     else if (commit && !this.#inFlight && !this.#open) this.#extendReserve();
-    // After a commit that failed half-way, the batch is never written.
+    // If a commit failed partway through, its batch must never be written.
     if (this.#open && !this.#inFlight && !this.#failure) this.#write(this.#open);
     this.#planNextTurn(startMs);
   }
 
-  /** Lets callers write again after their answer without waiting for the event loop, for up to `TURN_MS`. */
+  /** For up to `TURN_MS`, lets callers send their next write without an event loop round trip. */
   #planNextTurn(startMs: number): void {
     if (!this.#hadTurn) {
       this.#hadTurn = true;
@@ -246,7 +252,8 @@ export class FileStore implements Store {
         this.#turnIfScheduled();
       });
     }
-    // This runs after all promises that the answers settle, so the requests of their callers form one batch.
+    // This runs after every promise triggered by our responses, so the callers' next requests all
+    // land in one batch.
     if (this.#options.clock.now() < this.#yieldAtMs)
       void Promise.resolve().then(() => process.nextTick(this.#turnIfScheduled));
   }
@@ -261,8 +268,8 @@ export class FileStore implements Store {
     this.#waiting = undefined;
     this.#open ??= new Batch(table, this.#options.format.log, this.#spareBuffer);
     this.#spareBuffer = undefined;
-    // Readers run while the pool syncs, and need the state before this batch. It is cheapest to materialize
-    // before the first change.
+    // Readers can run during a thread pool sync, and they need the state from before this batch.
+    // That state is cheapest to materialize now, before the first change.
     if (this.#inFlight || !this.#syncsOnMain) this.#open.before.materialize();
     this.#open.commits.push(commit);
     this.#isEvaluating = true;
@@ -318,8 +325,8 @@ export class FileStore implements Store {
   }
 
   /**
-   * Makes a batch durable that does not fit into the journal on a full disk. It is written as part of a
-   * checkpoint, which has reserved disk space. The journal then starts again and reuses its own space.
+   * Persists a batch that doesn't fit in the journal because the disk is full. We write it as part
+   * of a checkpoint, which has reserved space, and then restart the journal in its existing space.
    */
   async #writeInCheckpoint(batch: Batch): Promise<void> {
     const { journal, table } = this.#options;
@@ -338,7 +345,7 @@ export class FileStore implements Store {
     this.#settle(batch);
   }
 
-  /** The batch is durable. Acknowledges its commits if this process still owns the directory. */
+  /** Acknowledges a durable batch's commits, as long as this process still owns the directory. */
   #settle(batch: Batch): void {
     if (this.#failure) return;
     try {
@@ -371,10 +378,10 @@ export class FileStore implements Store {
       });
   }
 
-  /** No batch may be in flight, because the position of the journal must be that of the durable table. */
+  /** Don't call this with a batch in flight, since the journal must match the durable table. */
   #checkpointIfDue(): void {
     const { journal } = this.#options;
-    // Postponed while the spare file is being filled: the checkpoint would wait, and keep removed records in memory.
+    // Hold off while the spare file is growing, or the checkpoint would pin records as it waits.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
@@ -387,16 +394,19 @@ export class FileStore implements Store {
       });
   }
 
-  /** The growth of the journal between two checkpoints. */
+  /** How much the journal grows between checkpoints. */
   get #checkpointDistance(): number {
     const { table, checkpointEveryBytes = CHECKPOINT_BYTES } = this.#options;
     return Math.max(checkpointEveryBytes, table.usedBytes * CHECKPOINT_PART);
   }
 
-  /** A failed checkpoint loses nothing, because the journal has all changes. It is retried after further growth. */
+  /**
+   * A failed checkpoint only needs a warning, because the journal still has every change. We retry
+   * after the journal grows some more.
+   */
   #warnOfCheckpoint(error: NodeJS.ErrnoException): void {
     if (!error.syscall || this.#closing || this.#failure) return;
-    const text = `a checkpoint of ${this.#options.path} failed, so its journal grows: ${error.message}`;
+    const text = `A checkpoint of ${this.#options.path} failed, so its journal will keep growing until one succeeds: ${error.message}`;
     process.emitWarning(text, 'HoldfastWarning');
   }
 
@@ -420,16 +430,18 @@ export class FileStore implements Store {
       this.#schedule();
     }
     this.#recordPosition(start.position);
-    // The current segment stays until another one replaces it.
+    // Keep the current segment until its replacement exists.
     await journal.removeBefore(start.isSegmentPending ? journal.segment : start.segment);
   }
 
-  /** Detects that a copy has replaced the directory. The copy names the same owner, but has another journal file. */
+  /**
+   * Detects a directory swapped for a copy, which has our owner link but a different journal file.
+   */
   #ensureJournalExists(): void {
     const { clock, journal, ownership } = this.#options;
     const nowMs = clock.now();
     if (nowMs < this.#journalCheckAtMs) return;
-    // A successor removes segments, too.
+    // A successor also deletes segments, so check which case this is.
     if (journal.isDeleted) throw isOwned(ownership) ? journalDeleted() : fencedOut();
     this.#journalCheckAtMs = nowMs + JOURNAL_CHECK_MS;
   }
@@ -448,8 +460,8 @@ export class FileStore implements Store {
   }
 
   /**
-   * Records the number of a batch that was synced while this process owned the directory. With it, the next
-   * owner can detect older files that lack batches.
+   * Records the sequence number of a batch that was synced while we owned the directory. The next
+   * owner uses it to detect stale files that are missing batches.
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
     try {
@@ -457,11 +469,14 @@ export class FileStore implements Store {
       const revision = format.progress(table)?.revision ?? 0;
       this.record({ sequence, revision }, options);
     } catch {
-      // The data is safe. Only the check for older files is weaker until the next record.
+      // The data is safe. This only weakens stale file detection until the next update.
     }
   }
 
-  /** Stops the store for good. The outcome of evaluated commits is unknown; waiting ones did not happen. */
+  /**
+   * Stops the store permanently. Commits that already ran have an unknown outcome, and waiting
+   * commits are rejected.
+   */
   #stop(failure: HoldfastError): void {
     if (this.#failure) return;
     this.#failure = failure;

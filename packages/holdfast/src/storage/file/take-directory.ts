@@ -1,6 +1,6 @@
 /**
- * Takes a directory over for this process. Its socket shows other processes that it lives; the links that name the
- * owner are in `owner.ts`.
+ * Takes ownership of a directory, and opens a socket that shows other processes that we're alive.
+ * See `owner.ts` for the links that identify the owner.
  */
 import { randomBytes } from 'node:crypto';
 import { accessSync, closeSync, constants, openSync, readdirSync } from 'node:fs';
@@ -32,37 +32,41 @@ import {
 import { settleDirectoryId } from './progress-file.ts';
 
 /**
- * Whether all former owners from `sinceTerm` on have provably ended, so that their files can be reused. A
- * stopped owner may resume and write to any file that it has open, including files of earlier owners. The
- * call also removes the links and sockets of owners that have ended.
+ * Returns whether all previous owners from `sinceTerm` onward are known to have exited, which makes
+ * their files safe to reuse. A paused owner could resume and write to any file that it has open,
+ * including earlier owners' files. As a side effect, this removes dead owners' links and sockets.
  */
 export type AreFormerOwnersGone = (sinceTerm?: number) => Promise<boolean>;
 
 /** A directory that this process owns. */
 export interface OwnedDirectory {
-  /** The path as the user gave it. It may later lead to another store, whose files have the same names. */
+  /**
+   * The path as the user provided it. It may later point to another store with the same file names.
+   */
   readonly path: string;
-  /** The path for all changes of files; see `pinDirectory`. */
+  /** The path to use whenever modifying files. See `pinDirectory`. */
   readonly directory: string;
   readonly ownership: Ownership;
-  /** While it is open, other processes see that the owner lives. */
+  /** While this is open, other processes can see that the owner is alive. */
   readonly socket: LocalSocket;
   readonly areFormerOwnersGone: AreFormerOwnersGone;
-  /** Call it once, when all work on the files has ended. */
+  /** Call this once, after all file operations have finished. */
   close(): Promise<void>;
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
   readonly format: Format;
-  /** A `shared` owner serves guests, and is replaced when it is unresponsive. */
+  /** A `shared` owner serves guests, and can be replaced if it becomes unresponsive. */
   readonly role?: 'exclusive' | 'shared' | undefined;
-  /** The socket of a shared owner that does not answer. The store is taken over from it. */
+  /** The socket of an unresponsive shared owner to take over from. */
   readonly unresponsiveSocket?: string | undefined;
 }
 
 const SOCKET = /^(shared|exclusive)-[0-9a-f]+\.sock~?$/;
 
-/** Errors: `store-in-use` when another process owns the directory, and those of a bad directory. */
+/**
+ * Throws `store-in-use` if another process owns the directory, or another error if it's unusable.
+ */
 export async function takeDirectory(
   directory: string,
   options: OwnershipOptions,
@@ -85,12 +89,12 @@ export function storeInUse(directory: string, owner: Owner): HoldfastError {
   const name = ownerText(owner);
   return new HoldfastError(
     'store-in-use',
-    `the store at ${directory} is in use by ${name}: stop that process first`,
+    `The store at ${directory} is in use by ${name}. Stop that process first.`,
     { owner: name },
   );
 }
 
-/** Throws `store-in-use`, unless the socket of the owner refuses connections, does not answer, or was deleted. */
+/** Throws `store-in-use` unless the owner is dead or unresponsive, or its socket was deleted. */
 async function ensureReplaceable(
   directory: string,
   owner: Owner,
@@ -99,14 +103,14 @@ async function ensureReplaceable(
   if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
   if (owner.socket === unresponsiveSocket && !owner.socket.startsWith('exclusive-')) return;
   try {
-    // Without permission, or on a read-only disk, a socket gives no answer, whether or not its process lives.
+    // If we lack permission or the disk is read-only, the probe can't tell if the owner is alive.
     accessSync(join(directory, owner.socket), constants.W_OK);
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code !== 'ENOENT') {
-      const text = `cannot ask whether ${ownerText(owner)} still uses ${directory}: ${diskAdvice(cause)}`;
+      const text = `Can't check whether ${ownerText(owner)} is still using ${directory}: ${diskAdvice(cause)}`;
       throw new HoldfastError('storage-failed', text, { cause });
     }
-    // The owner has just ended, or the system keeps sockets elsewhere; see `socketAddress`.
+    // Either the owner just exited, or this system keeps sockets elsewhere (see `socketAddress`).
     if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
   }
   throw storeInUse(directory, owner);
@@ -120,10 +124,10 @@ async function takeOver(directory: string, term: number, role: string): Promise<
   try {
     const sockets = readdirSync(directory).filter((one) => SOCKET.test(one) && one !== name);
     ownership = Ownership.take(directory, term, { socket: name, clock: systemClock });
-    // Until this wait ends, the former owner may still answer reads from memory.
+    // Until this wait is over, the previous owner may still be serving reads from memory.
     await sleep(systemClock, TAKEOVER_WAIT_MS);
     const areFormerOwnersGone: AreFormerOwnersGone = (since) => forgetEndedOwners(directory, since);
-    // Other sockets are those of processes that ended while they tried to take over.
+    // Clean up sockets from processes that died while trying to take over.
     if (await areFormerOwnersGone())
       for (const one of sockets) await removeDeadSocket(join(directory, one));
     pinned = pinDirectory(directory);
@@ -139,8 +143,9 @@ async function takeOver(directory: string, term: number, role: string): Promise<
 }
 
 /**
- * Closes the socket of an owner that ends, and leaves an empty file in its place. The file refuses connections
- * like the socket of a killed process. Unlike a socket, it can be copied with the directory.
+ * Closes a departing owner's socket and leaves an empty file with the same name. Connecting to the
+ * file fails just as it would for a dead process's socket, but unlike a socket, the file can be
+ * copied with the directory.
  */
 async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise<void> {
   await socket.close();
@@ -149,6 +154,6 @@ async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise
     setPermissions(fd, directory);
     closeSync(fd);
   } catch {
-    // Without the file, the next owner does not reuse the data files of this one, and needs more disk space.
+    // Without the file, the next owner can't reuse our data files, which only costs disk space.
   }
 }

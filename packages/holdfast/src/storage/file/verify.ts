@@ -1,4 +1,4 @@
-/** Reads a whole store and throws if something is wrong with it. Changes no file. */
+/** Verifies a store by reading all of it, and throws if it finds a problem. It doesn't write. */
 import { probeSocket } from '../../base/node/local-socket.ts';
 import { prepareDirectory } from './directory.ts';
 import { openingFailed } from './errors.ts';
@@ -13,7 +13,7 @@ export interface VerifiedStore {
   readonly epochNumber: number;
   readonly records: number;
   readonly bytes: number;
-  /** Batches that the next start replays from the journal. */
+  /** How many journal batches the next startup will replay. */
   readonly journalBatches: number;
 }
 

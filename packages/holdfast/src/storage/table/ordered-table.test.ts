@@ -216,7 +216,7 @@ describe('the ordered table', () => {
     expect(reads).toBeLessThan(blocks * 260);
   });
 
-  test('finds every key while blocks are split and removed, also in its snapshots', () => {
+  test('finds every key while blocks are split and removed, including in snapshots', () => {
     for (let seed = 0; seed < 6; seed++) {
       const random = seededRandom(seed);
       const table = new OrderedTable();

@@ -1,6 +1,7 @@
 /**
- * The ordered table in memory of all embedded stores. It has one sorted index for each first byte of a key.
- * The records are outside the JavaScript heap. A snapshot takes microseconds.
+ * The in-memory ordered table behind every embedded store. Keys are partitioned by their first
+ * byte, with one sorted index per partition. Records live outside the JavaScript heap, and
+ * snapshots take microseconds.
  */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';
 import type { ScanOptions, Snapshot, Table } from '../table.ts';
@@ -11,9 +12,9 @@ import { SortedIndex } from './sorted-index.ts';
 export class OrderedTable implements Table {
   readonly #records: RecordHeap;
   readonly #indexes: (SortedIndex | undefined)[];
-  /** Only in snapshots: keeps their records in memory. */
+  /** In a snapshot, the pin that keeps its records in memory. */
   readonly #pin: Pin | undefined;
-  /** Only in snapshots: the records that were added to the snapshot. The others belong to the original. */
+  /** In a snapshot, the records added to it. All its other records belong to the original table. */
   readonly #own: RecordList = { lists: [], bytes: 0 };
   #savepoint: Savepoint | undefined;
 
@@ -27,12 +28,12 @@ export class OrderedTable implements Table {
     this.#pin = pin;
   }
 
-  /** Bytes of all records, including those that only snapshots still use. */
+  /** Total size of all records, including those that only snapshots still use. */
   get usedBytes(): number {
     return this.#records.usedBytes;
   }
 
-  /** Bytes of the records in this table, or in this snapshot. */
+  /** Total size of the records visible in this table or snapshot. */
   get recordBytes(): number {
     let bytes = 0;
     // Every write to a full store calls this, and a loop is several times as fast as `reduce`.
@@ -40,7 +41,7 @@ export class OrderedTable implements Table {
     return bytes;
   }
 
-  /** Bytes taken from the operating system for records. */
+  /** Total memory allocated for records. */
   get allocatedBytes(): number {
     return this.#records.allocatedBytes;
   }
@@ -104,7 +105,7 @@ export class OrderedTable implements Table {
     return this.#indexes[firstByte]?.bytes ?? 0;
   }
 
-  /** Can also be called on a snapshot. */
+  /** Takes a snapshot. You can also take a snapshot of a snapshot. */
   snapshot(): OrderedTable & Snapshot {
     const pin = this.#records.pin(this.#pin);
     const indexes = this.#indexes.map((index) => index?.copy());
@@ -119,7 +120,10 @@ export class OrderedTable implements Table {
     return Object.assign(copy, { release });
   }
 
-  /** Not for snapshots. Only the newest savepoint records changes, so the previous one is materialized first. */
+  /**
+   * Creates a savepoint, which isn't supported on snapshots. Only the newest savepoint records
+   * changes, so the previous one is materialized first.
+   */
   savepoint(): Savepoint {
     if (this.#savepoint?.isRecording) this.#savepoint.materialize();
     this.#savepoint = new Savepoint(this, this.#records);
@@ -127,8 +131,9 @@ export class OrderedTable implements Table {
   }
 
   /**
-   * Yields all records in key order, in the format of checkpoints. Each chunk begins with `headBytes` for the caller,
-   * and is valid until the next one. The table must not change meanwhile.
+   * Yields all records in key order, in the checkpoint format. Each chunk starts with `headBytes`
+   * of space for the caller, and is only valid until the next chunk. The table must not change
+   * during iteration.
    */
   *chunks(headBytes: number): Generator<Bytes> {
     const usual = new Uint8Array(headBytes + CHUNK_BYTES);
@@ -151,16 +156,16 @@ export class OrderedTable implements Table {
     if (end > headBytes) yield chunk.subarray(0, end);
   }
 
-  /** Adds the records of one of the `chunks`. Their keys must come after all keys of the table. */
+  /** Adds the records in a chunk from `chunks`. Their keys must sort after all existing keys. */
   appendChunk(memory: Bytes): void {
     this.#records.appendChunk(memory, (firstByte, addresses, bytes) =>
       this.#index(firstByte).append(addresses, bytes),
     );
   }
 
-  /** Moves a few records if removals have left much memory unused. Returns whether it moved any. */
+  /** Moves a few records if deletes have left a lot of memory unused. Returns whether any moved. */
   defragment(): boolean {
-    // The records are looked up before any is moved, because their memory is freed with the last one.
+    // Look up all the records before moving any, because moving the last one frees their chunk.
     const records = this.#records
       .evacuateSparsest()
       .filter((address) => this.#isCurrentRecord(address));
@@ -181,7 +186,7 @@ export class OrderedTable implements Table {
     return address;
   }
 
-  /** Does nothing in a snapshot: it frees its own records when it is released. */
+  /** A no-op in a snapshot, which frees its own records when it's released. */
   #discard(address: number): void {
     if (this.#pin) return;
     this.#savepoint?.recordRemoved(address);

@@ -1,25 +1,27 @@
 /**
- * An allocator for records (a key and its value) outside the JavaScript heap, so that millions of them do not
+ * Allocates records (key-value pairs) outside the JavaScript heap, so that millions of them don't
  * slow down the garbage collector.
  *
- * A record is: length of the key (2 bytes), length of the value (4), key, value. Its address counts units of
- * 8 bytes, so that 32 bits can address 32 GiB. Memory comes in chunks of 256 KiB. The slot of a removed
- * record is reused for the next record of the same size. A chunk without records is freed.
+ * A record consists of the key length (2 bytes), the value length (4 bytes), the key, and the
+ * value. Addresses are in 8-byte units, so 32 bits can address 32 GiB. Memory is allocated in 256
+ * KiB chunks. A removed record's slot is reused for the next record of the same size, and empty
+ * chunks are freed.
  *
- * A pin keeps removed records for snapshots. An example with the records A and B:
+ * A pin keeps removed records alive for snapshots. For example, with records A and B:
  *
- *   pin 1       shows A, B
- *   remove A    pin 1 is the newest, so A goes to its list
- *   pin 2       shows B
- *   remove B    B goes to the list of pin 2
- *   release 2   B goes to the list of pin 1, which still shows it
+ *   pin 1       sees A and B
+ *   remove A    A goes on pin 1's list, because pin 1 is the newest
+ *   pin 2       sees B
+ *   remove B    B goes on pin 2's list
+ *   release 2   B moves to pin 1's list, because pin 1 still sees it
  *   release 1   A and B are freed
  *
- * Replaced index blocks pass through the pins in the same way, and are then reused. But a block that was
- * created after pin 1 is reused as soon as pin 2 is released, because pin 1 does not show it.
+ * Replaced index blocks move between pins the same way before they're reused. The difference is
+ * that a block created after pin 1 can be reused as soon as pin 2 is released, since pin 1 never
+ * saw it.
  *
- * A list of free slots is not searched when a chunk is freed. Instead the generation of the chunk rises, and slots of an
- * earlier generation are skipped.
+ * When a chunk is freed, we don't search the free lists for its slots. We increment the chunk's
+ * generation instead, and skip any slot from an earlier generation.
  */
 import { copyBytes, writeBytes } from '../../base/allocate.ts';
 import { type Bytes, EMPTY, getUint32, putUint32 } from '../../base/bytes.ts';
@@ -27,7 +29,7 @@ import { type Bytes, EMPTY, getUint32, putUint32 } from '../../base/bytes.ts';
 const UNIT_BYTES = 8;
 const CHUNK_BITS = 15;
 const CHUNK_UNITS = 2 ** CHUNK_BITS;
-/** The number of chunks that an address of 32 bits can reach. */
+/** How many chunks a 32-bit address can reach. */
 const CHUNKS_MAX = 2 ** (32 - CHUNK_BITS);
 const HEAD_BYTES = 6;
 export const CHUNK_BYTES: number = CHUNK_UNITS * UNIT_BYTES;
@@ -35,28 +37,30 @@ export const CHUNK_BYTES: number = CHUNK_UNITS * UNIT_BYTES;
 export const BLOCK_ENTRIES = 256;
 export const KEY_BYTES_MAX: number = 2 ** 16 - 1;
 
-/** Free chunks that are kept for reuse. */
+/** How many free chunks to keep for reuse. */
 const SPARE_CHUNKS = 16;
-/** Replaced index blocks that are kept for reuse: 16 MiB. */
+/** How many replaced index blocks to keep for reuse (16 MiB). */
 const SPARE_BLOCKS = 8_192;
-/** Each new record frees this many records of released snapshots, so that no single call is slow. */
+/** Each insert frees this many records from released snapshots, which amortizes the cost. */
 const RECLAIMED_PER_RECORD = 8;
-/** The most records in one list. A list that is at least half full moves between pins as a whole. */
+/**
+ * Maximum records per list. Lists that are at least half full move between pins without copying.
+ */
 const LIST_RECORDS = 1_024;
 
-/** With more generations, `generation · 2^32 + address` would not be an exact number. */
+/** With more generations, `generation · 2^32 + address` wouldn't be a safe integer. */
 const GENERATIONS = 2 ** 21;
 
 interface Chunk {
-  /** Units that have been allocated. The rest was never used. */
+  /** How many units have been handed out. The rest of the chunk is untouched. */
   end: number;
-  /** Units of records that the table or a snapshot uses. */
+  /** How many units the table or a snapshot is still using. */
   used: number;
   /** Incremented when the chunk is emptied, which invalidates its entries in the free lists. */
   generation: number;
-  /** New slots are taken from this chunk, so it is kept even when it is empty. */
+  /** Whether new slots come from this chunk, in which case it's kept even when empty. */
   isCurrent: boolean;
-  /** Its records are being moved to other chunks, so it takes no new ones. */
+  /** Whether its records are being moved elsewhere, in which case it doesn't accept new ones. */
   isEvacuating: boolean;
 }
 
@@ -66,27 +70,30 @@ export interface RecordList {
   bytes: number;
 }
 
-/** Keeps the records of one point in time for its snapshots. */
+/** Keeps the records from one point in time alive for snapshots. */
 export interface Pin {
   snapshots: number;
-  /** Records removed while this was the newest pin. Only this pin and earlier ones still show them. */
+  /** Records removed while this was the newest pin. Only this pin and earlier ones can see them. */
   readonly removed: RecordList;
   /** Index blocks that were replaced while this was the newest pin. */
   readonly blocks: IndexBlock[];
-  /** Pins have rising numbers. */
+  /** Increases with each new pin. */
   readonly number: number;
 }
 
-/** Memory for the addresses and abbreviated keys of an index block, with the number of the newest pin at its creation. */
+/**
+ * Storage for an index block's addresses and abbreviated keys. `createdAfter` is the newest pin's
+ * number when the block was created.
+ */
 export interface IndexBlock {
   readonly entries: Uint32Array;
   readonly createdAfter: number;
 }
 
 /**
- * The size of a record in units. Above 1 KiB it is rounded up by at most a sixteenth, so that there are few
- * different sizes. Checkpoints use the same layout: a change here needs a new version in
- * `storage/file/checkpoint/format.ts`.
+ * Returns a record's size in units. Sizes above 1 KiB are rounded up by at most a sixteenth, to
+ * limit the number of size classes. Checkpoints use the same layout, so changing this requires a
+ * new version in `storage/file/checkpoint/format.ts`.
  */
 function unitsFor(keyBytes: number, valueBytes: number): number {
   const units = Math.ceil((HEAD_BYTES + keyBytes + valueBytes) / UNIT_BYTES);
@@ -102,7 +109,7 @@ function slotKind(section: number, units: number): number {
 
 export const ABBREVIATED_BYTES = 4;
 
-/** Four bytes of a key as a number, which is fast to compare. Bytes beyond the key count as zeros. */
+/** Packs four key bytes into a number for fast comparison, padding short keys with zeros. */
 export function abbreviatedKey(bytes: Bytes, from: number, end: number): number {
   let number = 0;
   for (let at = from; at < from + ABBREVIATED_BYTES; at++)
@@ -110,7 +117,7 @@ export function abbreviatedKey(bytes: Bytes, from: number, end: number): number 
   return number;
 }
 
-/** The length of the key of the record at this offset. */
+/** Returns the key length for the record at this offset. */
 function keyLength(memory: Bytes, at: number): number {
   return memory[at]! * 0x100 + memory[at + 1]!;
 }
@@ -123,8 +130,9 @@ export class RecordHeap {
   /** Free slots by `slotKind`. An entry is `generation · 2^32 + address`. */
   readonly #freeSlots = new Map<number, number[]>();
   /**
-   * The chunk from which new slots are taken, by the first byte of the key. So the records of the log, which are removed
-   * in the order in which they were added, leave whole chunks empty, and not holes between records that stay.
+   * The chunk to allocate from, indexed by the key's first byte. This keeps log records together.
+   * They're removed in FIFO order, so they free up whole chunks instead of leaving holes between
+   * long-lived records.
    */
   readonly #current: number[] = new Array(256).fill(-1);
   /** Oldest first. */
@@ -133,11 +141,11 @@ export class RecordHeap {
   #newestPin = 0;
   /** Includes the blocks that snapshots still use. */
   #spareBlockCount = 0;
-  /** Removed records of released snapshots, which are freed a few at a time. */
+  /** Removed records from released snapshots, waiting to be freed a few at a time. */
   readonly #reclaimable: number[][] = [];
-  /** Bytes of all records that the table or a snapshot uses. */
+  /** Total size of the records that the table or a snapshot uses. */
   usedBytes = 0;
-  /** Bytes taken from the operating system for records. */
+  /** Total memory allocated for records. */
   allocatedBytes = 0;
 
   add(key: Bytes, value: Bytes): number {
@@ -168,7 +176,7 @@ export class RecordHeap {
     }
   }
 
-  /** Keeps all present records, or those of an earlier pin, until the pin is released. */
+  /** Keeps all current records alive until release. Pass `earlier` to share an existing pin. */
   pin(earlier?: Pin): Pin {
     const pin = earlier ?? this.#newPin();
     pin.snapshots++;
@@ -183,14 +191,14 @@ export class RecordHeap {
   }
 
   /**
-   * Removed records pass to the previous pin, or are freed if there is none. So there are never more pins than
-   * open snapshots.
+   * Releases a pin. Its removed records move to the previous pin, or are freed if there isn't one.
+   * That way, there are never more pins than open snapshots.
    */
   release(pin: Pin): void {
     if (--pin.snapshots > 0) return;
     const index = this.#pins.lastIndexOf(pin);
     this.#pins.splice(index, 1);
-    // Avoids reading index -1, which would take longer than the rest of this method.
+    // Avoid reading index -1, which would take longer than the rest of this method.
     const earlier = index > 0 ? this.#pins[index - 1] : undefined;
     for (const block of pin.blocks) {
       if (earlier && block.createdAfter < earlier.number) earlier.blocks.push(block);
@@ -203,12 +211,12 @@ export class RecordHeap {
     }
   }
 
-  /** Removes the records that a snapshot has added, before it is released. */
+  /** Removes the records that a snapshot added. Call this before releasing the snapshot. */
   removeAll(added: RecordList): void {
     moveList(added, this.#pins.at(-1)!.removed);
   }
 
-  /** Memory for one index block. The contents of `entries` are undefined. */
+  /** Allocates an index block. `entries` may contain stale data. */
   newIndexBlock(): IndexBlock {
     const entries = this.#spareBlocks.pop();
     if (entries) this.#spareBlockCount--;
@@ -219,8 +227,9 @@ export class RecordHeap {
   }
 
   /**
-   * Takes back a block that only snapshots use. A batch replaces a block for almost every key that it writes.
-   * Allocating all of them anew would cost more than the rest of the write.
+   * Recycles a block that only snapshots still use. A batch replaces a block for nearly every key
+   * that it writes, and allocating them all from scratch would cost more than the rest of the
+   * write.
    */
   removeIndexBlock({ entries, createdAfter }: IndexBlock): void {
     if (this.#spareBlockCount >= SPARE_BLOCKS) return;
@@ -230,7 +239,9 @@ export class RecordHeap {
     else this.#spareBlocks.push(entries);
   }
 
-  /** Uses memory that is full of records as a chunk. Visits each run of records with the same first byte. */
+  /**
+   * Adopts a buffer full of records as a chunk, and visits each run with the same first key byte.
+   */
   appendChunk(
     memory: Bytes,
     visit: (firstByte: number, addresses: number[], bytes: number) => void,
@@ -251,7 +262,7 @@ export class RecordHeap {
     }
   }
 
-  /** Compares the key of a record with `key`. The first `known` bytes count as equal. */
+  /** Compares a record's key with `key`, assuming that the first `known` bytes are equal. */
   compare(address: number, key: Bytes, known = 0): number {
     const memory = this.#memory[address >>> CHUNK_BITS]!;
     const at = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
@@ -264,7 +275,7 @@ export class RecordHeap {
     return length - key.length;
   }
 
-  /** Compares the first `length` bytes. The key of the record is at least that long. */
+  /** Compares only the first `length` bytes. The record's key must be at least that long. */
   comparePrefix(address: number, key: Bytes, length: number): number {
     const memory = this.#memory[address >>> CHUNK_BITS]!;
     const from = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES + HEAD_BYTES;
@@ -276,7 +287,7 @@ export class RecordHeap {
     return 0;
   }
 
-  /** The same as `abbreviatedKey` for the key of a record. */
+  /** Like `abbreviatedKey`, but for a record's key. */
   abbreviatedKeyAt(address: number, from: number): number {
     const memory = this.#memory[address >>> CHUNK_BITS]!;
     const at = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
@@ -284,7 +295,9 @@ export class RecordHeap {
     return abbreviatedKey(memory, at + HEAD_BYTES + from, end);
   }
 
-  /** The length of the common prefix of two keys. Views of the keys would cost more than the comparison. */
+  /**
+   * Returns two keys' common prefix length. It avoids views, which cost more than the comparison.
+   */
   prefixLength(address: number, other: number): number {
     const a = this.#memory[address >>> CHUNK_BITS]!;
     const b = this.#memory[other >>> CHUNK_BITS]!;
@@ -296,7 +309,9 @@ export class RecordHeap {
     return at - HEAD_BYTES;
   }
 
-  /** Returns a copy, or with `borrow` a view that is valid until the record is removed. */
+  /**
+   * Returns a copy of the key, or with `borrow`, a view that's valid until the record is removed.
+   */
   key(address: number, borrow = false): Bytes {
     const memory = this.#memory[address >>> CHUNK_BITS]!;
     const at = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
@@ -313,20 +328,21 @@ export class RecordHeap {
     return borrow ? memory.subarray(start, end) : copyBytes(memory, start, end);
   }
 
-  /** The size of a record in memory and in a checkpoint. */
+  /** Returns a record's size, which is the same in memory and in a checkpoint. */
   bytesAt(address: number): number {
     return this.#unitsAt(address) * UNIT_BYTES;
   }
 
-  /** A view of a whole record. */
+  /** Returns a view of the whole record. */
   record(address: number): Bytes {
     const from = (address & (CHUNK_UNITS - 1)) * UNIT_BYTES;
     return this.#memory[address >>> CHUNK_BITS]!.subarray(from, from + this.bytesAt(address));
   }
 
   /**
-   * Returns the addresses in the chunk with the fewest bytes in use. The caller moves these records, which frees the
-   * chunk. The addresses of removed records are included. Returns nothing while little memory is wasted.
+   * Picks the emptiest chunk and returns all its record addresses, including removed records. The
+   * caller frees the chunk by moving the live ones. Returns an empty array if little memory is
+   * wasted.
    */
   evacuateSparsest(): number[] {
     if (this.allocatedBytes <= 1.5 * this.usedBytes + SPARE_CHUNKS * CHUNK_BYTES) return [];
@@ -352,7 +368,7 @@ export class RecordHeap {
     return unitsFor(keyLength(memory, at), getUint32(memory, at + 2));
   }
 
-  /** The first byte of the key of a record. */
+  /** Returns the first byte of a record's key. */
   #sectionAt(address: number): number {
     return this.#memory[address >>> CHUNK_BITS]![
       (address & (CHUNK_UNITS - 1)) * UNIT_BYTES + HEAD_BYTES
@@ -393,7 +409,7 @@ export class RecordHeap {
 
   #addChunk(memory: Bytes): number {
     const number = this.#freeNumbers.pop() ?? this.#chunks.length;
-    if (number >= CHUNKS_MAX) throw new RangeError('a table cannot have more than 32 GiB');
+    if (number >= CHUNKS_MAX) throw new RangeError("a table can't exceed 32 GiB");
     this.#memory[number] = memory;
     this.#chunks[number] ??= {
       end: 0,

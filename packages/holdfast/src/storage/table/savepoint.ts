@@ -1,7 +1,7 @@
 /**
- * An earlier state of a table, cheaper than a snapshot if it is never read. After a snapshot, each change
- * copies a block of the index. A savepoint only lists the records that were added and removed, and undoes
- * these changes if it is read.
+ * Captures a table's state more cheaply than a snapshot, as long as it's never read. After a
+ * snapshot, every change has to copy an index block. A savepoint just lists the added and removed
+ * records, and undoes those changes if someone reads it.
  */
 import type { Snapshot } from '../table.ts';
 import type { OrderedTable } from './ordered-table.ts';
@@ -12,7 +12,7 @@ export class Savepoint {
   readonly #records: RecordHeap;
   readonly #added: number[] = [];
   readonly #removed: number[] = [];
-  /** Keeps the listed records. `undefined` once changes are no longer listed. */
+  /** Keeps the listed records alive. It's `undefined` once we stop recording changes. */
   #pin: Pin | undefined;
   #snapshot: (OrderedTable & Snapshot) | undefined;
 
@@ -35,7 +35,8 @@ export class Savepoint {
   }
 
   /**
-   * The table at the savepoint, valid until `release`. The first call takes time in proportion to the changes since.
+   * Returns the table as of the savepoint, which is valid until `release`. The first call takes
+   * time proportional to the number of changes since the savepoint.
    */
   materialize(): OrderedTable {
     this.#snapshot ??= this.#undoChanges();

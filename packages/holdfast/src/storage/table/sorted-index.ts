@@ -1,11 +1,11 @@
 /**
- * A copy-on-write index: the addresses of records in key order, in blocks of at most 256. A copy shares all
- * blocks with the original, and either side copies a shared block before changing it. So copying is cheap for
- * any number of records.
+ * A copy-on-write index of record addresses in key order, split into blocks of up to 256. A copy
+ * shares all its blocks with the original, and each side clones a shared block before changing it,
+ * so copying is cheap at any size.
  *
- * Each block stores the length of the common prefix of its keys, and the next four bytes of each key as a
- * number. With these a binary search reads one or two records instead of nine. In a large table each read is
- * a cache miss.
+ * Each block stores the length of its keys' common prefix, plus the next four bytes of each key as
+ * a number (the "abbreviated key"). This lets a binary search read one or two records instead of
+ * nine, which matters because every read in a large table is a cache miss.
  */
 import type { Bytes } from '../../base/bytes.ts';
 import {
@@ -16,7 +16,7 @@ import {
   type RecordHeap,
 } from './record-heap.ts';
 
-/** The length of the common prefix of several keys, and the next four bytes of each as a number. */
+/** The common prefix length for a set of keys, and each key's next four bytes as a number. */
 interface AbbreviatedKeys {
   readonly prefixLength: number;
   readonly abbreviated: Uint32Array;
@@ -26,13 +26,13 @@ interface Block extends IndexBlock {
   /** The index that may change this block in place. */
   readonly owner: object;
   count: number;
-  /** The length of the common prefix of all keys. The second half of `entries` has the next four bytes of each. */
+  /** The keys' common prefix length. The second half of `entries` holds their next four bytes. */
   prefixLength: number;
 }
 
-/** Where the abbreviated keys begin in the entries of a block. */
+/** The offset in `entries` where the abbreviated keys start. */
 const KEYS = BLOCK_ENTRIES;
-/** Differs from every length of a prefix, so all abbreviated keys are computed again. */
+/** Never matches a real prefix length, which forces the abbreviated keys to be recomputed. */
 const UNKNOWN_LENGTH = -1;
 
 export interface Cursor {
@@ -43,23 +43,24 @@ export interface Cursor {
 export class SortedIndex {
   readonly #records: RecordHeap;
   #blocks: Block[];
-  /** Whether a copy or the original uses the same array of blocks. */
+  /** Whether the `#blocks` array is shared with another index. */
   #isShared = false;
   #isCopy = false;
   #owner: object = {};
   /**
-   * The abbreviated first keys of all blocks. Computed when a search needs them, which reads a record of each block.
-   * They are kept after changes: a former first key still separates its block from the one before.
+   * The abbreviated first key of every block. It's computed lazily, because that reads one record
+   * per block. It usually survives changes, since a block's old first key still separates it from
+   * the previous block.
    */
   #starts: AbbreviatedKeys | undefined;
-  /** The result of the last search, because a key that was read is often written next. */
+  /** Caches the last search, because a key is often written right after it's read. */
   #block = 0;
   #at = 0;
   #key: Bytes | undefined;
   #found = false;
-  /** Whether the key of the last search, if it was not found, has the common prefix of its block. */
+  /** If the last search missed, whether its key shares the block's common prefix. */
   #hasPrefix = false;
-  /** Bytes of all records in the index. */
+  /** Total size of the indexed records. */
   bytes: number;
 
   constructor(records: RecordHeap, blocks: Block[] = [], bytes = 0) {
@@ -78,7 +79,7 @@ export class SortedIndex {
     return copy;
   }
 
-  /** Moves to `key`, or to the next key if it does not exist. Returns whether it exists. */
+  /** Moves to `key`, or to the next key if it doesn't exist. Returns whether it exists. */
   seek(key: Bytes): boolean {
     if (key === this.#key) return this.#found;
     const blocks = this.#blocks;
@@ -87,7 +88,7 @@ export class SortedIndex {
     this.#block = Math.max(0, blocks.length - 1);
     const last = blocks[this.#block];
     this.#at = last?.count ?? 0;
-    // The common case for the log, whose records arrive in order.
+    // Check for an append first. That's the common case for the log, whose records arrive in order.
     if (!last || this.#isAfter(last, key)) return false;
     this.#block = this.#blockOf(key);
     return this.#seekIn(blocks[this.#block]!, key);
@@ -99,7 +100,7 @@ export class SortedIndex {
     return (start || this.#records.compare(entries[count - 1]!, key, prefixLength)) < 0;
   }
 
-  /** The index of the block in which the key is or would be. */
+  /** Returns the index of the block that the key belongs in. */
   #blockOf(key: Bytes): number {
     const records = this.#records;
     const blocks = this.#blocks;
@@ -139,26 +140,26 @@ export class SortedIndex {
       if (order < 0) low = middle + 1;
       else high = middle;
     }
-    // The search was right only if the key has the common prefix. This is checked last, because a
-    // successful search can then avoid reading another record.
+    // The search assumed that the key has the block's common prefix. We verify that last, because
+    // it saves a record read when the search succeeds.
     const start = records.comparePrefix(entries[0]!, key, prefixLength);
     this.#hasPrefix = start === 0;
     this.#at = start === 0 ? low : start < 0 ? count : 0;
     return false;
   }
 
-  /** The record at which the last search ended. */
+  /** The address of the record that the last search landed on. */
   get address(): number {
     return this.#blocks[this.#block]!.entries[this.#at]!;
   }
 
-  /** Replaces the record that was found by another one with the same key. */
+  /** Replaces the record found by the last search with another that has the same key. */
   replace(address: number): void {
     this.bytes += this.#records.bytesAt(address) - this.#records.bytesAt(this.address);
     this.#ownBlock(this.#block).entries[this.#at] = address;
   }
 
-  /** Inserts a record where the search for its key ended. */
+  /** Inserts a record at the position from the last search, which must have been for its key. */
   insert(address: number): void {
     this.#key = undefined;
     this.bytes += this.#records.bytesAt(address);
@@ -169,7 +170,7 @@ export class SortedIndex {
     this.#place(block, this.#at, address);
   }
 
-  /** Adds records of `bytes` in total. Their keys are sorted and come after all others. */
+  /** Appends records totaling `bytes`. Their keys must be sorted and follow all existing keys. */
   append(addresses: readonly number[], bytes: number): void {
     this.#key = undefined;
     this.bytes += bytes;
@@ -199,7 +200,7 @@ export class SortedIndex {
     }
     entries[at] = address;
     block.count++;
-    // A key between two keys of the block has their common prefix, too.
+    // Only a new first or last key can change the block's common prefix.
     if (at === 0 || (at === count && !this.#hasPrefix)) this.#updatePrefixLength(block);
     // The new first key of the whole index may lack the common prefix of `#starts`.
     const isFirst = at === 0 && block === this.#blocks[0];
@@ -207,7 +208,7 @@ export class SortedIndex {
     entries[KEYS + at] = this.#records.abbreviatedKeyAt(address, block.prefixLength);
   }
 
-  /** The common prefix of all keys is that of the first and the last one. */
+  /** The keys are sorted, so the first and last determine the common prefix for all of them. */
   #updatePrefixLength(block: Block): void {
     const { entries, count, prefixLength } = block;
     const now = this.#records.prefixLength(entries[0]!, entries[count - 1]!);
@@ -217,14 +218,14 @@ export class SortedIndex {
       entries[KEYS + i] = this.#records.abbreviatedKeyAt(entries[i]!, now);
   }
 
-  /** Removes the record that was found. */
+  /** Removes the record found by the last search. */
   remove(): void {
     this.#key = undefined;
     this.bytes -= this.#records.bytesAt(this.address);
     this.#drop(this.#block, this.#at, this.#at + 1);
   }
 
-  /** Removes all records between two positions. `visit` gets each of them first. */
+  /** Removes all records between two positions, calling `visit` on each one first. */
   cut(from: Cursor, to: Cursor, visit: (address: number) => void): void {
     this.#key = undefined;
     this.visit(from, to, (address) => {
@@ -241,14 +242,14 @@ export class SortedIndex {
     this.#drop(from.block, from.at, this.#blocks[from.block]!.count);
   }
 
-  /** The positions of the first record of an interval, and of the first one after it. */
+  /** Returns the positions of the first record in a range and the first record after it. */
   interval(start: Bytes, end: Bytes | undefined): { readonly from: Cursor; readonly to: Cursor } {
     const from = this.position(start);
-    // Most intervals in the comparisons of writes are empty. Checking one key is cheaper than a second search.
+    // Most ranges in write conditions are empty, and checking one key is cheaper than a search.
     return { from, to: this.#isAtEnd(from, end) ? from : this.position(end) };
   }
 
-  /** Whether no record from this position on comes before `end`. */
+  /** Returns whether there are no records between this position and `end`. */
   #isAtEnd({ block, at }: Cursor, end: Bytes | undefined): boolean {
     const blocks = this.#blocks;
     const { entries, count } = blocks[block] ?? EMPTY_BLOCK;
@@ -256,7 +257,7 @@ export class SortedIndex {
     return next === undefined || (end !== undefined && this.#records.compare(next, end) >= 0);
   }
 
-  /** The position of the key, or where it would be inserted; the end if there is no key. */
+  /** Returns where the key is or would be inserted, or the end if `key` is undefined. */
   position(key: Bytes | undefined): Cursor {
     if (key) {
       this.seek(key);
@@ -266,7 +267,7 @@ export class SortedIndex {
     return { block, at: this.#blocks[block]?.count ?? 0 };
   }
 
-  /** The addresses of all records, one block at a time. */
+  /** Yields every record's address, one block at a time. */
   *addresses(): Generator<Uint32Array> {
     for (const { entries, count } of this.#blocks) yield entries.subarray(0, count);
   }
@@ -277,7 +278,7 @@ export class SortedIndex {
     return count;
   }
 
-  /** Visits the records between two positions until `visit` returns false. Returns whether it visited all. */
+  /** Visits the records between two positions. Stops and returns false if `visit` returns false. */
   visit(from: Cursor, to: Cursor, visit: (address: number) => boolean): boolean {
     for (let { block, at } = from; block <= to.block; block++, at = 0) {
       const { entries, count } = this.#blocks[block] ?? EMPTY_BLOCK;
@@ -297,12 +298,12 @@ export class SortedIndex {
     return true;
   }
 
-  /** Splits a full block, and moves to the half into which the new record belongs. */
+  /** Splits a full block, and moves to the half that the new record belongs in. */
   #split(block: Block, address: number): Block {
     const next = this.#newBlock();
-    // The halves have longer prefixes.
+    // Each half may have a longer common prefix than the original block.
     this.#hasPrefix = false;
-    // If keys arrive in order, the old block stays full. Otherwise both halves get space.
+    // If keys are arriving in order, leave the old block full. Otherwise, split it evenly.
     const isAtEnd = this.#at === BLOCK_ENTRIES && this.#block === this.#blocks.length - 1;
     const kept = isAtEnd ? BLOCK_ENTRIES : BLOCK_ENTRIES / 2;
     next.entries.set(block.entries.subarray(kept, BLOCK_ENTRIES));
@@ -325,13 +326,13 @@ export class SortedIndex {
     if (block.count === 0) this.#removeBlocks(index, 1);
   }
 
-  /** `first` is the record with which the block begins. */
+  /** `first` is the address of the block's first record. */
   #insertBlock(index: number, block: Block, first: number): void {
     this.#blocks.splice(index, 0, block);
     if (!this.#starts) return;
     const { prefixLength, abbreviated: former } = this.#starts;
     this.#starts = undefined;
-    // Keys of the last block may lack the common prefix.
+    // Keys in the last block may not share the common prefix.
     if (this.#records.prefixLength(this.#blocks[0]!.entries[0]!, first) < prefixLength) return;
     const abbreviated = new Uint32Array(former.length + 1);
     abbreviated.set(former.subarray(0, index));
@@ -345,7 +346,7 @@ export class SortedIndex {
     if (this.#blocks.length < 2) this.#starts = undefined;
     if (!this.#starts) return;
     const { prefixLength, abbreviated: former } = this.#starts;
-    // Snapshots share the former array.
+    // Copy the array, because snapshots share it.
     const abbreviated = former.slice().copyWithin(index, index + count);
     this.#starts = { prefixLength, abbreviated: abbreviated.subarray(0, this.#blocks.length) };
   }
@@ -362,7 +363,7 @@ export class SortedIndex {
     if (block.owner === this.#owner) return block;
     const { entries, createdAfter } = this.#records.newIndexBlock();
     entries.set(block.entries);
-    // The original still uses a block that its copy replaces.
+    // A copy can't recycle the block, because the original index still uses it.
     if (!this.#isCopy) this.#records.removeIndexBlock(block);
     const { count, prefixLength } = block;
     const own = { entries, createdAfter, owner: this.#owner, count, prefixLength };

@@ -1,36 +1,39 @@
--- The tables of the backend. `schema.ts` replaces the schema's name, and runs these files in order. They contain no
--- question mark, which some migration tools take for a parameter.
+-- The lock backend's tables. `schema.ts` substitutes the schema name and runs these files in order.
+-- They must not contain a question mark, because some migration tools treat it as a parameter.
 --
--- Transactions lock in one order: sessions, deadlines, stripes. Lock requests and records change only under their stripe.
+-- To avoid deadlocks, transactions always lock sessions first, then deadlines, then stripes. A lock
+-- request or record may only change while its stripe is locked.
 
--- One row, which the first request creates. Batches read it but never lock it.
+-- A single row, created by the first request. Batches read it but never lock it.
 create table holdfast.meta (
   is_only boolean primary key default true check (is_only),
   backend_id text not null,
   epoch text not null,
-  -- All tokens of this epoch are higher.
+  -- Every token in this epoch is higher than the floor.
   floor bigint not null default 0,
-  -- Changes when data may have been lost. It was last compared for this start of the server and this table.
+  -- A fingerprint that changes when data may have been lost. The next two columns record the server
+  -- start time and table OID when it was last checked.
   incarnation text not null,
   checked_start timestamptz,
   checked_table oid,
-  -- The newest transaction whose tombstones are gone.
+  -- The newest transaction whose tombstones have been pruned.
   pruned xid8 not null default '0'
 );
 
 create table holdfast.session (
   id text collate "C" primary key,
   identity jsonb not null,
-  -- Where its opener listens. Null behind a pooler.
+  -- The channel that the session's client listens on, or null behind a connection pooler.
   channel text,
-  -- False once a new epoch has begun.
+  -- Set to false when a new epoch starts.
   is_live boolean not null default true,
-  -- The number and the results of the last batch. The results of a plain batch are null, and follow from its lock requests.
+  -- The last batch's number and results. The fast path leaves `results` null, because they can be
+  -- rebuilt from the lock requests.
   batch bigint not null default 0,
   results jsonb
 ) with (fillfactor = 50, vacuum_truncate = off);
 
--- Apart from the session, so that a renewal never waits for a batch.
+-- Deadlines are stored separately from sessions, so that a renewal never waits for a batch.
 create table holdfast.deadline (
   session text collate "C" primary key,
   ttl interval not null,
@@ -40,10 +43,12 @@ create table holdfast.deadline (
 create index deadline_renewed on holdfast.deadline (renewed);
 create index deadline_expires on holdfast.deadline (expires);
 
--- At most 16,384 rows. Each is the mutex of the names and keys that hash to it, and has their highest token.
+-- Lock names and record keys hash to one of 16,384 stripes. Each stripe row acts as their mutex and
+-- stores their highest token.
 create table holdfast.stripe (id int primary key, last bigint not null) with (fillfactor = 50);
 
--- A lock request in one of its queues. The states sort as 'ended' < 'held' < 'waiting', so a queue is one range of the key.
+-- One row per lock request and name. The states sort as 'ended' < 'held' < 'waiting', so each queue
+-- is a contiguous range of the primary key.
 create table holdfast.lock_request (
   name text collate "C",
   state text collate "C",
@@ -65,14 +70,14 @@ create table holdfast.record (
   key text collate "C" primary key,
   value text not null,
   version bigint not null,
-  -- The session with which it ends.
+  -- For an ephemeral record, the session that it expires with.
   session text collate "C",
   xid xid8 not null default pg_current_xact_id()
 ) with (vacuum_truncate = off);
 create index record_session on holdfast.record (session) where session is not null;
 create index record_xid on holdfast.record (xid);
 
--- Tells followers of deleted records, for a minute or two.
+-- Deleted keys, retained for a minute or two so that followers can see the deletion.
 create table holdfast.tombstone (
   xid xid8 default pg_current_xact_id(),
   key text collate "C",
@@ -80,20 +85,22 @@ create table holdfast.tombstone (
   primary key (xid, key)
 ) with (vacuum_truncate = off);
 
--- The listeners that follow the 'holders' of a name, or the 'records' with a prefix. A crash disconnects them all.
+-- Listeners that follow a lock's holders or the records under a prefix. The table can be unlogged,
+-- because a crash disconnects every listener anyway.
 create unlogged table holdfast.follower (
   kind text collate "C",
-  -- At most 256 characters of the name or prefix, so that it fits into a notification.
+  -- The lock name or prefix, truncated to 256 characters to fit in a notification.
   topic text collate "C",
   channel text collate "C",
   expires timestamptz not null,
   primary key (kind, topic, channel)
 ) with (vacuum_truncate = off);
 
--- An answer, and what to publish after the commit: messages for sessions, and names and keys that may have changed.
+-- A response, plus what to publish after the commit: messages for sessions, and the lock names and
+-- keys that may have changed.
 create type holdfast.outcome as (response jsonb, messages jsonb[], names text[], keys text[]);
 
--- A dump restores the indexes after all data.
+-- Returns false while a dump is being restored. Restores create indexes after loading all the data.
 create function holdfast.is_complete() returns boolean language sql stable
 set search_path = pg_catalog, pg_temp as $$
   select bool_and(to_regclass('holdfast.' || name) is not null)

@@ -1,13 +1,14 @@
--- Tokens and epochs. Tokens follow the clock, so they also rise across a loss of data that is not detected.
+-- Fencing tokens and epochs. Tokens track the clock, so as long as the clock is right, they keep
+-- increasing even after undetected data loss.
 
--- The token that the clock suggests: the time since 2020, in steps of 10 microseconds.
+-- Returns the current time as a token: the number of 10-microsecond intervals since 2020.
 create function holdfast.clock_token() returns bigint language sql as $$
   select pg_catalog.float8mul(pg_catalog.float8mi(pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()), 1577836800), 1e5)::bigint
 $$;
 
--- Locks names and keys until the commit, and reserves `count` tokens. Each name hashes to a stripe, a row that serves
--- as its lock and stores its last token. The tokens from result + 1 to result + `count` are above all earlier tokens of
--- the names.
+-- Locks the given names and keys until commit, and reserves `count` tokens. Each name hashes to a
+-- stripe row, which acts as its mutex and stores its last token. If this returns N, then tokens N +
+-- 1 through N + `count` are higher than every earlier token for these names.
 create function holdfast.lock_stripes(names text[], count int, floor bigint) returns bigint language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -16,7 +17,8 @@ declare
   reached bigint;
   locked int := 0;
 begin
-  -- A single name is the usual case. Only several stripes must be locked in sorted order, to avoid deadlocks.
+  -- Shortcut for the common case of one name. Multiple stripes are locked below, in sorted order to
+  -- avoid deadlocks.
   if cardinality(names) = 1 then
     update holdfast.stripe set last = greatest(last + count, wanted) where id = hashtext(names[1]) & 16383 returning last into reached;
     if found then return reached - count; end if;
@@ -50,18 +52,18 @@ set search_path = pg_catalog, pg_temp as $$
   select left(encode(sha256(uuid_send(gen_random_uuid())), 'hex'), 16)
 $$;
 
--- Begins a new epoch if the present one is `after`. Returns messages for all listeners.
+-- Starts a new epoch if the current one is `after`. Returns messages for all listeners.
 create function holdfast.begin_epoch(after text, above bigint, new_backend_id text) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
-  -- This table lock waits for running batches, and keeps new ones out.
+  -- Wait for running batches to finish, and block new ones.
   lock table holdfast.session in exclusive mode;
   update holdfast.meta set epoch = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
     backend_id = coalesce(new_backend_id, backend_id)
   where epoch = after;
   if not found then
-    -- The standby may lack the commit of an earlier copy of this request. This empty update makes the present commit
-    -- wait for the standby.
+    -- This may be a retry of a request whose commit never reached the standby. A no-op update
+    -- forces the current commit to wait for the standby.
     update holdfast.meta set floor = floor;
     return null;
   end if;
@@ -71,9 +73,10 @@ begin
     union select jsonb_build_object('channel', channel) from holdfast.follower);
 end $$;
 
--- Returns a text that changes whenever data may have been lost: a restored dump has a new table, and a promoted standby
--- a new timeline. A restore on Neon changes only Neon's own timeline. If the server hides its timeline, each start
--- counts as a loss. The function runs as its owner, so that all roles get the same result.
+-- Returns a fingerprint that changes when data may have been lost. Restoring a dump creates a new
+-- table, and promoting a standby starts a new timeline. A restore on Neon only changes Neon's own
+-- timeline, so that's included too. If the server hides its timeline, every restart is treated as
+-- data loss. The function runs as its owner so that all roles get the same result.
 create function holdfast.incarnation() returns text language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -83,12 +86,13 @@ exception when insufficient_privilege or feature_not_supported or undefined_func
   return concat_ws('/', 'holdfast.meta'::regclass::oid, date_part('epoch', pg_postmaster_start_time())::numeric);
 end $$;
 
--- Gives a new backend its name. A schema that lacks its keys or already has rows is being restored, and gets the old name.
+-- Assigns a new backend its ID. If the schema is missing its primary keys or already has rows, it's
+-- being restored, and will get its old ID back from the dump.
 create function holdfast.create_meta() returns void language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
   if not holdfast.is_complete() then return; end if;
-  -- This lock fails at once while a restore has uncommitted rows, because waiting could deadlock with the restore.
+  -- Fail immediately if a restore has uncommitted rows, because waiting could deadlock with it.
   lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.lock_request, holdfast.record, holdfast.tombstone
   in share mode nowait;
   insert into holdfast.meta (backend_id, epoch, incarnation)
@@ -98,7 +102,7 @@ begin
     union all select from holdfast.tombstone);
 end $$;
 
--- Begins a new epoch if data may have been lost.
+-- Starts a new epoch if data may have been lost.
 create function holdfast.check_incarnation() returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -112,13 +116,14 @@ begin
   if not found or not holdfast.is_complete() then raise undefined_table using message = 'the schema is incomplete'; end if;
   if known.incarnation <> holdfast.incarnation() then
     above := holdfast.last_token();
-    -- If the clock is behind the known tokens, it gives no bound for the lost ones. The new epoch then skips far
-    -- ahead.
+    -- If the clock is behind the tokens that we know about, it can't tell us how high the lost
+    -- tokens went, so skip far ahead.
     if above > holdfast.clock_token() then above := above + 1000000000; end if;
     messages := holdfast.begin_epoch(known.epoch, above, null);
-    -- Renewals may be lost too. Each session gets a full TTL again, so that its holder still stops first.
+    -- Renewals may have been lost too. Give every session a full TTL, so that its holder still
+    -- stops before the lock is granted again.
     update holdfast.deadline set renewed = clock_timestamp(), expires = clock_timestamp() + ttl where expires > 'epoch';
-    -- Tombstones are ordered by transaction ids, which may come from another cluster and mean nothing here.
+    -- Tombstones are ordered by transaction ID, and IDs from another cluster are meaningless here.
     delete from holdfast.tombstone;
     update holdfast.meta set pruned = '0';
   end if;

@@ -1,14 +1,14 @@
--- The operations of a batch, with the rules of `local/machine.ts`. The caller has locked their names and keys with
--- `lock_stripes`. In all functions, `me` is the session of the batch, and `drawn` is the token reserved for the
--- operation.
+-- Batch operations, following the rules in `local/machine.ts`. The caller must already have locked
+-- the affected names and keys with `lock_stripes`. Throughout, `me` is the batch's session ID, and
+-- `drawn` is the token reserved for the operation.
 
 create function holdfast.notice(c holdfast.lock_request) returns jsonb language sql stable as $$
   select pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
     'slot', case when c.state operator(pg_catalog.=) 'held' then c.slot end))
 $$;
 
--- Builds a message for a session. Without a notice, it makes the session read all its lock requests. Of a notice, `publish`
--- sends only the lock request's id.
+-- Builds a message for a session. If `notice` is null, the session rereads all its lock requests.
+-- Otherwise, `publish` sends just the ID of the lock request that the notice is about.
 create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -16,7 +16,8 @@ begin
     from holdfast.session where id = receiver);
 end $$;
 
--- Whether a lock request can hold the name beside its holders, which all have the same kind of mode.
+-- Returns whether a request can share the lock with its current holders. They all have the same
+-- kind of mode, so checking one is enough.
 create function holdfast.fits(queue text, wanted jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -30,8 +31,9 @@ begin
   return wanted = '"shared"' and held = '"shared"';
 end $$;
 
--- Whether a new lock request can hold the name at once. An empty queue is not enough, because a transaction lock may hold the
--- name. `state >= 'held'` selects holders and waiters, and skips ended lock requests.
+-- Returns whether a new request can be granted immediately. An empty queue isn't enough, because a
+-- transaction lock may hold the name. `state >= 'held'` matches holders and waiters, but not ended
+-- requests.
 create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -42,7 +44,7 @@ begin
   return newest = 'held' and holdfast.fits(queue, wanted);
 end $$;
 
--- The lowest free slot for a permit. Null for other modes.
+-- Returns the lowest free slot for a semaphore permit, or null for other modes.
 create function holdfast.free_slot(queue text, wanted jsonb) returns int language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -51,9 +53,11 @@ begin
     from holdfast.lock_request where name = queue and state = 'held') taken where slot = rank);
 end $$;
 
--- Grants the name to the oldest waiters, as far as their modes fit, and returns messages for them. `is_clear` says that
--- no transaction lock can hold the name, for example because a lock request has held it until now. Otherwise a queue without a
--- holder stays as it is, until `follow_transactions` finds that the transaction has ended.
+-- Grants the lock to as many of the oldest waiters as fit, and returns messages for them.
+--
+-- `is_clear` means that the caller has ruled out a transaction lock on the name, for example
+-- because a lock request held it until now. Without that assurance, a queue with no holder is left
+-- alone until `follow_transactions` sees the transaction finish.
 create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -87,7 +91,7 @@ begin
   for i in 1 .. cardinality(names) loop free[i] := holdfast.is_free(names[i], wanted); end loop;
   if operation -> 'wait' = 'false' and false = any (free) then return '{"type": "busy"}'; end if;
   for i in 1 .. cardinality(names) loop
-    -- The columns are named, so that a later migration can add one.
+    -- List the columns explicitly, so that a later migration can add more.
     insert into holdfast.lock_request (name, state, token, session, id, mode, slot, value, held_since)
     values (names[i], case when free[i] then 'held' else 'waiting' end, drawn, me, (operation -> 'id')::bigint, wanted,
       case when free[i] then holdfast.free_slot(names[i], wanted) end, operation ->> 'value', case when free[i] then now() end)
@@ -124,8 +128,8 @@ begin
   return '{"type": "done"}';
 end $$;
 
--- Whether the hold exists in a live session. A holder of an older epoch does not count, because the lost data may
--- have had its successor.
+-- Returns whether a live session holds the lock. Holders from older epochs don't count, because
+-- they may have been replaced in the data that was lost.
 create function holdfast.is_held(hold jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -134,7 +138,7 @@ begin
       and generation = (hold -> 'generation')::bigint) is true;
 end $$;
 
--- Ends a hold and returns its lock request, or null if there is no such holder.
+-- Marks a holder as ended and returns its lock request, or null if there's no such holder.
 create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.lock_request language sql
 set search_path = pg_catalog, pg_temp as $$
   update holdfast.lock_request set state = 'ended', note = reason
@@ -143,8 +147,8 @@ set search_path = pg_catalog, pg_temp as $$
   returning *
 $$;
 
--- Moves a lock request to this session. Like `apply_break`, it returns the messages to publish, or null if the name is not
--- held.
+-- Moves a lock request to this session. Like `apply_break`, it returns the messages to publish, or
+-- null if the lock isn't held.
 create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -155,7 +159,7 @@ begin
   insert into holdfast.lock_request (name, state, token, generation, session, id, mode, slot, value, since, held_since)
   values (c.name, 'held', c.token, c.generation + 1, me, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
     c.held_since);
-  -- The waiters are told to read again, because the new session may expire sooner than they expect.
+  -- Tell the waiters to reread, because the new session may expire sooner than they expect.
   return holdfast.message(c.session, holdfast.notice(c)) || array(select holdfast.message(session, null)
     from (select session from holdfast.lock_request where name = c.name and state = 'waiting' offset 0) waiter group by session);
 end $$;
@@ -215,8 +219,8 @@ begin
   return done;
 end $$;
 
--- Applies one operation, and turns its error into the result `rejected`. That costs a subtransaction, so the client asks
--- for it only after a batch has failed.
+-- Applies one operation, and converts an error into a `rejected` result. This requires a
+-- subtransaction, so the client only asks for it after a batch has failed.
 create function holdfast.apply_or_reject(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -225,7 +229,7 @@ begin
   return holdfast.apply_one(me, operation, drawn);
 exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or disk_full
     or insufficient_privilege then
-  rejected.response := jsonb_build_object('type', 'rejected', 'message', 'the database refused it: ' || sqlerrm, 'code', case
+  rejected.response := jsonb_build_object('type', 'rejected', 'message', 'The database rejected the operation: ' || sqlerrm, 'code', case
     when sqlstate = '53100' then 'no-space'
     when sqlstate = '42501' then 'permission-denied'
     when sqlstate like '54%' then 'request-too-large'

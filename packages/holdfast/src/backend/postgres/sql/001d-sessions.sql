@@ -1,4 +1,4 @@
--- Sessions and their batches. The answer for a session that has ended is the JSON value null.
+-- Sessions and their batches. If a session is gone, the response is JSON null.
 
 create function holdfast.open_session(request jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
@@ -6,22 +6,25 @@ declare
   me text := gen_random_uuid();
   life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
 begin
-  -- While the synchronous standby is away, a commit waits even after its client has left. This lock makes the client's
-  -- retries time out, so that they do not pile up as waiting commits.
+  -- While the synchronous standby is down, a commit keeps waiting even after its client
+  -- disconnects. This lock makes the client's retries time out instead of piling up as more waiting
+  -- commits.
   perform pg_advisory_xact_lock(hashtextextended(request ->> 'by', 0));
-  -- This insert blocks the table lock of `begin_epoch`, so no new epoch can begin before the commit.
+  -- This insert conflicts with the table lock in `begin_epoch`, so the epoch can't change until we
+  -- commit.
   insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
   insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
   if exists (select from holdfast.meta where starts_with(backend_id, 'moved-to-')) then
-    raise exception using errcode = 'HF007', message = 'the locks were moved out of this database with '
-      '`holdfast store copy --move`. Point the `locks` option, or the URL of this client, at their new backend';
+    raise exception using errcode = 'HF007', message = 'The locks were moved out of this database with '
+      '`holdfast store copy --move`. Point the `locks` option or the client URL at the new lock backend.';
   end if;
   return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'backendId', backend_id, 'epoch', epoch)
     from holdfast.meta);
 end $$;
 
--- Whether the session is live. If the client has an answer for a batch that the database does not know, data was lost,
--- as after the restore of a disk snapshot. Clearing `incarnation` makes the next request begin a new epoch.
+-- Returns whether the session is live. If the client got a response for a batch that the database
+-- has no record of, then data was lost, for example by restoring a disk snapshot. In that case,
+-- clearing `incarnation` makes the next request start a new epoch.
 create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -40,7 +43,7 @@ declare
 begin
   select * into known from holdfast.session where id = request ->> 'session';
   if not holdfast.can_continue(known, request) then return 'null'; end if;
-  -- An overdue session gets the deadline 'epoch', so that it stays expired even if the clock is set back.
+  -- Set an overdue session's deadline to 1970, so it stays expired even if the clock is set back.
   update holdfast.deadline set renewed = clock_timestamp(),
     expires = case when expires > clock_timestamp() then clock_timestamp() + ttl else 'epoch' end
   where session = known.id returning expires > 'epoch' into is_renewed;
@@ -49,8 +52,8 @@ begin
     from (select * from holdfast.lock_request where session = known.id offset 0) c where state = 'ended'));
 end $$;
 
--- Ends the listed sessions that expire before `due`. A renewal locks the same row of `deadline`, so a session is either
--- renewed or ended.
+-- Ends the listed sessions that expire before `due`. A renewal locks the same `deadline` row, so a
+-- session can't be both renewed and expired.
 create function holdfast.end_sessions(ids text[], due timestamptz) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -84,8 +87,8 @@ begin
   return to_jsonb(array(select holdfast.notice(c) from holdfast.lock_request c where session = me));
 end $$;
 
--- Returns the names of the listed lock requests. It avoids `id = any (...)`, whose plan for an empty table reads all lock requests of
--- the session.
+-- Returns the lock names for the listed request IDs. Avoid `id = any (...)` here: if it's planned
+-- while the table is empty, it scans all of the session's requests.
 create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -93,8 +96,8 @@ begin
     lateral (select name from holdfast.lock_request where session = me and id = wanted offset 0) c);
 end $$;
 
--- Applies the session's next batch, or repeats the results of its last one. The request lists the `names`, `keys` and
--- lock request `ids` that the operations touch, so that all are locked at once.
+-- Applies the session's next batch, or returns the previous results for a retry. The request lists
+-- every lock name, key, and request ID that the batch touches, so they can all be locked up front.
 create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -117,8 +120,8 @@ begin
   done.names := holdfast.texts(request -> 'names');
   done.keys := holdfast.texts(request -> 'keys');
   if number = known.batch then
-    -- The first commit of this batch may have been cut short while it waited for a synchronous standby. This empty
-    -- update makes the repeat wait again.
+    -- The original commit may have been interrupted while waiting for a synchronous standby. A
+    -- no-op update forces the retry to wait for the standby too.
     update holdfast.session set batch = number where id = me;
     done.response := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
       'notices', holdfast.lock_requests_of(me));

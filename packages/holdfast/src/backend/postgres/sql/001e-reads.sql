@@ -1,15 +1,17 @@
--- Reads. The functions are stable, so each sees one snapshot. `offset 0` keeps the planner on the intended index.
+-- Read queries. The functions are marked stable so that each sees a single snapshot. `offset 0` is
+-- an optimization fence that keeps the planner on the intended index.
 
 create function holdfast.ms(at timestamptz) returns bigint language sql stable as $$
   select pg_catalog.float8mul(pg_catalog.date_part('epoch', at), 1000)::bigint
 $$;
 
--- Above all keys with the prefix, because a key has at most 1,800 bytes.
+-- Returns a string that sorts after every key with the prefix, given the 1,800-byte limit on keys.
 create function holdfast.prefix_end(prefix text) returns text language sql immutable as $$
   select prefix operator(pg_catalog.||) pg_catalog.repeat(pg_catalog.chr(1114111), 451)
 $$;
 
--- Without `names`: all lock requests of a session. With them: its notices for these, and how many wait ahead, up to 64.
+-- If `names` is null, returns all of a session's lock requests. Otherwise, returns its notices for
+-- those names, and how many waiters are ahead of it (capped at 64).
 create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -23,7 +25,8 @@ begin
       from jsonb_array_elements_text(names) queue));
 end $$;
 
--- Any role can send a notification, so a client believes only what it reads here. Clients call this without `serve`.
+-- Returns the real state of lock requests after a notification, since any role can forge one.
+-- Clients call this directly instead of through `serve`.
 create function holdfast.confirm_notices(me text, ids bigint[]) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off as $$
@@ -45,7 +48,7 @@ begin
     from holdfast.lock_request c where name = queue and state = wanted order by token));
 end $$;
 
--- `items` may have one more than the limit of the query.
+-- Builds a page. `items` may include one item beyond the query's limit, which sets `hasMore`.
 create function holdfast.page(items jsonb[], query jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -65,7 +68,8 @@ begin
     'waiters', case when has_waiters then holdfast.read_lock_requests(queue, 'waiting', false) else '[]' end);
 end $$;
 
--- PostgreSQL has only a hash of a name that a transaction holds. So a page has such a name only if a lock request waits for it.
+-- For a transaction lock, PostgreSQL only knows a hash of the name. A prefix query therefore lists
+-- such a lock only if a request is waiting for it.
 create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -81,7 +85,7 @@ begin
       where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state >= 'held'
       order by name limit (query ->> 'limit')::bigint + 1);
   end if;
-  -- A transaction may have ended since its name was chosen.
+  -- Filter again, because a transaction may have finished since we selected its lock name.
   return holdfast.page(array(select item
     from (select name, holdfast.read_queue(name, query -> 'needsWaiters' is distinct from 'false') item
       from unnest(names) name offset 0) listed
@@ -103,7 +107,8 @@ begin
     order by key limit (query ->> 'limit')::bigint + 1) r), query);
 end $$;
 
--- What has changed since the snapshot of the previous read. Versions would not do, because they commit out of order.
+-- Returns the changes since the previous read's snapshot. Record versions wouldn't work as a
+-- cursor, because they can commit out of order.
 create function holdfast.read_changes(prefix text, previous jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -111,7 +116,8 @@ declare
   run text := concat(known.epoch, '/', holdfast.ms(known.checked_start));
   present pg_snapshot := pg_current_snapshot();
   seen pg_snapshot := previous ->> 'snapshot';
-  -- The transactions that have ended since: those that were running, and those from `first_new` on.
+  -- Changes come from transactions that finished after that snapshot. They either were running at
+  -- the time, or have an ID of at least `first_new`.
   were_running xid8[] := array(select xid from pg_snapshot_xip(seen) xid where pg_visible_in_snapshot(xid, present));
   first_new xid8 := pg_snapshot_xmax(seen);
   is_whole boolean := previous ->> 'run' is distinct from run or first_new > pg_snapshot_xmax(present)
@@ -123,7 +129,7 @@ begin
     records := holdfast.read_records(jsonb_build_object('prefix', prefix)) -> 'items';
   else
     keys := array(select distinct key from (
-      -- Records of a restored dump can have ids that this cluster has not reached.
+      -- Rows restored from a dump can have transaction IDs that this cluster hasn't reached yet.
       select key from holdfast.record where xid >= first_new and xid < pg_snapshot_xmax(present)
       union all select key from holdfast.record where xid = any (were_running)
       union all select key from holdfast.tombstone where xid >= first_new

@@ -1,11 +1,12 @@
--- The procedure that clients call; `database/protocol.ts` has the types of its requests and answers. It commits before it
--- answers, so a client that is paused or gone holds no lock in the database.
+-- The procedure that clients call. See `database/protocol.ts` for its request and response types.
+-- It commits before responding, so a paused or dead client never holds a PostgreSQL lock.
 
--- Housekeeping that waits for no lock. Each client asks for it every few seconds, along with another request.
+-- Cleanup that skips locked rows instead of waiting. Each client piggybacks it on another request
+-- every few seconds.
 create function holdfast.tidy() returns void language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
-  -- If the clock was set back, no session gains more than one TTL.
+  -- If the clock was set back, make sure that no session gains more than one TTL.
   update holdfast.deadline set renewed = clock_timestamp(), expires = least(expires, clock_timestamp() + ttl)
   where session = any (array(select session from holdfast.deadline
     where renewed > (select clock_timestamp() + interval '1 s') for update skip locked));
@@ -43,8 +44,8 @@ begin
       done := holdfast.end_sessions(array[request ->> 'session'], 'infinity');
       done.response := 'true';
     when 'follow' then
-      -- A plain batch looks for followers while it holds the name's stripe. Taking that stripe keeps the batch from
-      -- missing this follower.
+      -- The fast path checks for followers while holding the lock's stripe. Take the same stripe,
+      -- so that a concurrent batch can't miss this follower.
       if request ->> 'kind' = 'holders' then perform holdfast.lock_stripes(array[request ->> 'topic'], 0, 0); end if;
       insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
       on conflict (kind, topic, channel) do update set expires = excluded.expires;
@@ -56,7 +57,8 @@ begin
   return done;
 end $$;
 
--- Makes the commit of this transaction wait for the disk and the synchronous standby, whatever the settings are.
+-- Forces this commit to wait for the disk and the synchronous standby, regardless of the session's
+-- `synchronous_commit` setting.
 create function holdfast.require_flush() returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -65,16 +67,16 @@ begin
   if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
     setting := set_config('synchronous_commit', 'on', true);
   end if;
-  -- Only a warning tells the client that the commit's wait for the synchronous standby was cancelled.
+  -- Enable warnings, which are the client's only sign that the wait for the standby was canceled.
   if current_setting('client_min_messages') = 'error' then
     setting := set_config('client_min_messages', 'warning', true);
   end if;
   return true;
 end $$;
 
--- Runs one transaction of `serve`. It either answers the request, or does work that must be committed first, such as
--- expiry, and returns no answer. The tables are often empty when a plan is made, so the planner is told to use their
--- indexes.
+-- Runs one transaction for `serve`. It either handles the request, or does something that has to
+-- commit first (such as expiring sessions) and returns a null response. We force index scans
+-- because the tables are often empty when queries are planned.
 create function holdfast.step(request jsonb, is_first boolean) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
@@ -87,7 +89,7 @@ declare
   unheld text[];
 begin
   if current_setting('transaction_read_only') = 'on' then
-    raise read_only_sql_transaction using message = 'it is a standby, or read-only';
+    raise read_only_sql_transaction using message = 'the server is a standby or is read-only';
   end if;
   setting := holdfast.require_flush();
   select checked_start = pg_postmaster_start_time() and checked_table = tableoid and incarnation <> '', m.floor,
@@ -111,17 +113,19 @@ begin
     end if;
     done := holdfast.dispatch(request, floor);
     if request ->> 'type' = 'apply' then unheld := holdfast.find_unheld(request); end if;
-    -- `dueMs` tells waiters and followers when to ask again: when a session can expire, or a transaction lock may have
-    -- ended.
+    -- `dueMs` tells waiters and followers when to check again, which is when a session could expire
+    -- or a transaction lock might have been released.
     if unheld <> '{}' then due := least(due, holdfast.next_poll(unheld)); end if;
     done.response := jsonb_build_object('response', done.response, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
   end if;
   return done;
 end $$;
 
--- Sends the notifications of a step, and returns whether that step has answered the request. It runs after the step's
--- commit, for two reasons. NOTIFY holds a server-wide lock until its transaction is flushed. And a new follower cannot
--- miss the change: it is either found here, or reads after the commit.
+-- Sends a step's notifications, and returns whether the step produced a response.
+--
+-- This runs after the step commits, for two reasons. First, NOTIFY holds a server-wide lock until
+-- its transaction is flushed. Second, a new follower can't miss the change, because either we find
+-- the follower here or its first read comes after the commit.
 create function holdfast.publish(done holdfast.outcome) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
@@ -134,7 +138,7 @@ begin
     perform pg_notify(message ->> 'channel', json_build_object('kind', message -> 'kind', 'topic', message -> 'topic',
       'id', message -> 'notice' -> 'id')::text);
   end loop;
-  -- Usually no name has followers, and this check is cheaper than the join below.
+  -- There usually aren't any followers, and this check is cheaper than the join below.
   if done.names <> '{}' then select true into is_followed from holdfast.follower where kind = 'holders'; end if;
   if is_followed then
     perform pg_notify(channel, to_json(f)::text) from unnest(done.names) name,
@@ -147,7 +151,7 @@ begin
   return done.response is not null;
 end $$;
 
--- A procedure that commits cannot have a search path of its own, so all names here are qualified.
+-- A procedure that commits can't set its own search path, so every name here is schema-qualified.
 create procedure holdfast.serve(request jsonb, inout reply text) language plpgsql as $$
 declare
   done holdfast.outcome;

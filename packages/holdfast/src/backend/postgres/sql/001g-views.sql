@@ -1,4 +1,5 @@
--- Views for people. They leave out sessions that are overdue, which the next request of any client ends.
+-- Views for operators. They hide expired sessions, whose rows remain until some client's next
+-- request removes them.
 
 create view holdfast.holders as
 select c.name, c.token, coalesce(c.mode ->> 'permits' || ' permits', c.mode #>> '{}') as mode,

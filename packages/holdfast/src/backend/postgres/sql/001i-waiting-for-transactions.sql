@@ -1,18 +1,19 @@
--- Lock requests that wait for a transaction lock. Their queue has waiters and no holder. Only a new queue can get into that
--- state, because a lock request that leaves promotes its successor. A commit sends no notification, so the waiters poll.
+-- Handles lock requests that are waiting for a transaction lock, so their queue has waiters but no
+-- holder. Only a new queue can be in that state, because a departing holder promotes its successor
+-- directly. The waiters have to poll, because the transaction's commit doesn't send a notification.
 
--- The backends that hold an awaited name and seem stalled: each check has found them waiting for their client within a
--- statement.
+-- Server processes that hold a contended lock and appear to be stalled, meaning that every check
+-- found them waiting on their client in the middle of a statement.
 create unlogged table holdfast.stall (
   pid int primary key,
-  -- This text changes whenever the backend makes progress.
+  -- Changes whenever the server process makes progress.
   progress text not null,
   since timestamptz not null,
   seen timestamptz not null
 ) with (vacuum_truncate = off);
 
--- Returns the `names` of a request that have waiters and no holder. Without `names`, it checks all names that the
--- session waits for.
+-- Returns the request's `names` that have waiters but no holder. If `names` is omitted, checks
+-- every lock that the session is waiting for.
 create function holdfast.find_unheld(request jsonb) returns text[] language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -30,7 +31,7 @@ begin
     where (select state from holdfast.lock_request where name = queue and state >= 'held' order by state limit 1) = 'waiting');
 end $$;
 
--- Returns the time of the next poll. The pause between two polls grows with the wait.
+-- Returns when to poll next. The interval grows the longer a request has been waiting.
 create function holdfast.next_poll(names text[]) returns timestamptz language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -39,13 +40,14 @@ begin
       lateral (select since from holdfast.lock_request where name = queue and state = 'waiting' order by token limit 1) head);
 end $$;
 
--- The transaction that holds a name, if any. `id` tells it from later transactions of its backend.
+-- Finds the transaction that holds a lock, if any. `id` distinguishes it from later transactions on
+-- the same connection.
 create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval) language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   key bigint := holdfast.advisory_key(queue);
 begin
-  -- The try comes first, because reading pg_locks stops all locking in the server for a moment.
+  -- Try the lock first, because reading pg_locks briefly blocks all locking on the server.
   if pg_try_advisory_xact_lock_shared(key) then return; end if;
   with advisory as materialized (select l.* from pg_locks l where locktype = 'advisory' and granted
     and database = (select oid from pg_database where datname = current_database()))
@@ -55,7 +57,8 @@ begin
   from advisory held where objsubid = 1 and mode = 'ExclusiveLock' and (classid::bigint << 32 | objid::bigint) = key;
 end $$;
 
--- Returns the transaction that holds a name, as a list of holders. It has the token 0, and its id as the generation.
+-- Returns the transaction that holds a lock as a holder list, with token 0 and its ID as the
+-- generation.
 create function holdfast.read_transaction(queue text) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -74,13 +77,15 @@ declare
   held record := holdfast.find_transaction(hold ->> 'name');
 begin
   if held.id is distinct from (hold -> 'generation')::bigint then return false; end if;
-  -- It has committed already. Interrupting its wait for the standby would make rows visible that a failover could lose.
+  -- This transaction already committed locally. Interrupting its wait for the standby would expose
+  -- rows that a failover could lose.
   if exists (select from pg_stat_get_activity(held.pid) where wait_event = 'SyncRep') then return false; end if;
   return pg_terminate_backend(held.pid);
 end $$;
 
--- Ends the transaction that holds a name if its client is paused within a statement. PostgreSQL does that only between
--- statements. It does not show how long a backend has waited, so the blocked lock requests record their observations in
+-- Terminates the transaction that holds a lock if its client is paused in the middle of a
+-- statement. PostgreSQL's own idle timeout only applies between statements. PostgreSQL also doesn't
+-- report how long a process has been waiting, so blocked requests record what they observe in
 -- `stall`.
 create function holdfast.end_if_stalled(queue text) returns void language plpgsql
 set search_path = pg_catalog, pg_temp as $$
@@ -90,16 +95,16 @@ declare
   gap_max interval;
   first_seen timestamptz;
 begin
-  -- If another batch is checking this backend, this one skips the check and does not wait.
+  -- Skip the check if another batch is already checking this process.
   if held.idle_limit is null or not pg_try_advisory_xact_lock(1216, held.pid) then return; end if;
   select concat_ws('/', held.id, date_part('epoch', query_start), case
-      -- The progress of COPY is the number of bytes moved. PostgreSQL 13 does not report it, so there a COPY never
-      -- counts as stalled.
+      -- For COPY, progress is the number of bytes transferred. PostgreSQL 13 doesn't report that,
+      -- so a COPY is never considered stalled on that version.
       when current_setting('server_version_num')::int >= 140000
         then (select param1::text from pg_stat_get_progress_info('COPY') p where p.pid = a.pid)
       when query ~* 'copy' then clock_timestamp()::text end),
-    -- PostgreSQL does not show how much of a large result was sent. Such a backend counts as stalled only over checks
-    -- without a long gap.
+    -- PostgreSQL doesn't report how much of a large result it has sent, so we only count time spent
+    -- sending as a stall if our checks were close together.
     case when wait_event = 'ClientWrite' then interval '2 s' end
   into reached, gap_max
   from pg_stat_get_activity(held.pid) a where state = 'active' and wait_event in ('ClientRead', 'ClientWrite');
@@ -113,11 +118,12 @@ begin
   returning since into first_seen;
   if now() - first_seen > held.idle_limit then perform pg_terminate_backend(held.pid); end if;
 exception when insufficient_privilege then
-  -- The backend's role may not end the holder's backend, so the lock requests go on waiting.
+  -- This role isn't allowed to terminate the holder's connection, so the requests keep waiting.
   null;
 end $$;
 
--- Returns false if a transaction holds the name. Otherwise none can take it before the caller has committed.
+-- Returns false if a transaction holds the lock. Otherwise, prevents any transaction from taking it
+-- until the caller commits.
 create function holdfast.exclude_transactions(queue text) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -126,8 +132,8 @@ begin
   return false;
 end $$;
 
--- Grants the names whose transaction locks have ended. One call takes at most 64 names, to spare the server's shared
--- lock table.
+-- Grants locks that transactions have released. Each call handles at most 64 names, to avoid
+-- filling the server's shared lock table.
 create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -139,7 +145,7 @@ begin
     exit when cardinality(done.names) = 64;
   end loop;
   if done.names is null then return done; end if;
-  -- This table lock keeps a new epoch from beginning before the commit.
+  -- Prevent a new epoch from starting until we commit.
   lock table holdfast.session in row share mode;
   perform holdfast.lock_stripes(done.names, 0, 0);
   foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue, true); end loop;

@@ -1,12 +1,19 @@
--- The short path. A plain batch has only exclusive lock requests of one name without a value, and releases of such lock requests.
--- It costs three statements, and one more for each operation. `own-session.ts` is the client's side.
+-- The fast path, for "plain" batches. A batch is plain if it only requests and releases exclusive
+-- locks, each with one name and no value. It costs three statements plus one per operation. See
+-- `own-session.ts` for the client side.
 
--- The counterpart of `outcome` for the short path. Its reply is JSON in a text, which is quicker to build than jsonb.
+-- The fast path's version of `outcome`. `reply` is a JSON string, which is faster to build than
+-- jsonb.
 create type holdfast.plain_outcome as (reply text, messages jsonb[], names text[]);
 
--- `kinds` has a letter for each operation: r releases, w lock requests and waits, t tries. A null reply sends the client to the
--- general path, and nothing has changed then. That path handles repeats, expiry, new epochs and lost releases.
--- `tokens` has the token of each lock request that holds its name, the negative token of one that waits, and otherwise 0.
+-- Applies a plain batch. `kinds` has one letter per operation: r to release, w to request and wait,
+-- or t to try without waiting.
+--
+-- In the reply, `tokens` has one entry per operation: the token if the lock was granted, the
+-- negated token if the request is waiting, and 0 otherwise.
+--
+-- A null reply means that nothing changed and the client must use the general path, which handles
+-- retries, expiry, new epochs, and lost releases.
 create function holdfast.apply_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
 returns holdfast.plain_outcome language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
@@ -53,8 +60,8 @@ begin
         end loop;
       end if;
     else
-      -- Every lock request is flushed, even a try that finds the name busy. If a crash lost its batch number, a late copy
-      -- could take the lock.
+      -- Flush every lock request, even one that finds the lock busy and doesn't wait. If a crash
+      -- lost its batch number, a delayed duplicate could take the lock.
       is_flushed := true;
       insert into holdfast.lock_request (name, state, token, session, id, mode, held_since)
       select queue, 'held', drawn + i, me, ids[i], '"exclusive"', now()
@@ -85,8 +92,8 @@ begin
   return done;
 end $$;
 
--- The procedure that clients call for a plain batch. Like `serve`, it can have no search path, so it qualifies all
--- names.
+-- The procedure that clients call for a plain batch. Like `serve`, it can't set a search path, so
+-- every name is schema-qualified.
 create procedure holdfast.serve_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[],
   inout reply text) language plpgsql as $$
 declare
@@ -104,8 +111,8 @@ begin
   end if;
 end $$;
 
--- Rebuilds the results of a repeated plain batch from its lock requests. They still exist, because only a later batch of the
--- session removes them.
+-- Rebuilds the results for a retried plain batch from its lock requests. Those rows still exist,
+-- because only a later batch from the same session removes them.
 create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
@@ -116,8 +123,8 @@ begin
     from jsonb_array_elements(operations) operation));
 end $$;
 
--- Whether a crash has undone releases that were not flushed. The batches after `responded` only released lock requests, which
--- the client lists in `unflushed`.
+-- Returns whether a crash undid releases that hadn't been flushed. The batches after `responded`
+-- contained only releases, which the client lists in `unflushed`.
 create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin

@@ -1,4 +1,4 @@
-/** `connect` on the setups of users: their clients, limited rights, and primaries that change. */
+/** Tests `connect` with user-supplied clients, restricted permissions, and failovers. */
 import { execFile } from 'node:child_process';
 import { inspect, promisify } from 'node:util';
 import { Cluster, Redis as IoRedis } from 'ioredis';

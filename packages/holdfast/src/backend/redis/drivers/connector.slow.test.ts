@@ -50,7 +50,7 @@ it.each([
 });
 
 it('refuses a pool', async () => {
-  await expect(createConnector(createClientPool() as never)).rejects.toThrow('pass the URL');
+  await expect(createConnector(createClientPool() as never)).rejects.toThrow('Pass the URL');
 });
 
 describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => {

@@ -1,6 +1,7 @@
 /**
- * Finds the primary and connects to it. The drivers' own routing is not used: it repeats commands on other servers, and
- * its sockets keep the process running. A client of the user is only a source of settings.
+ * Finds the Redis primary and connects to it. We bypass the drivers' own routing, because it
+ * retries commands on other servers and its sockets keep the process alive. If the user passes a
+ * client, we only use it to read the connection settings.
  */
 import { abortable, linkAbort, onAbort } from '../../../base/abort.ts';
 import { type Clock, waitAtMost } from '../../../base/clock.ts';
@@ -12,32 +13,43 @@ import * as ioredis from './ioredis.ts';
 import * as nodeRedis from './node-redis.ts';
 import { readUrl } from './url.ts';
 
-/** A client of `ioredis` or `redis`: of one server, of Sentinel or of a cluster. It need not be connected. */
+/**
+ * An `ioredis` or `redis` client for a standalone server, Sentinel, or a cluster. It doesn't have
+ * to be connected.
+ */
 export interface RedisTarget {
   duplicate(): unknown;
 }
 
-/** The time for one seed, if there is another one to ask. */
+/** How long to wait for one seed server when there's another to try. */
 const SEED_MS_MAX = 2_000;
-/** A link sends for this long after it has asked a Sentinel for the primary. */
+/** How long a link may keep sending after it asks a Sentinel which server is the primary. */
 const CONFIRMED_MS = 2_000;
-/** If no Sentinel answers in this time, the link goes on, so that an outage of the Sentinels ends no lock. */
+/**
+ * How long to wait for Sentinels before sending anyway, so a Sentinel outage doesn't cost locks.
+ */
 const CONFIRM_WAIT_MS = 1_000;
-/** The time for one Sentinel in a confirmation. The third one is still asked within `CONFIRM_WAIT_MS`. */
+/** How long to wait for each Sentinel. This leaves time to ask a third within `CONFIRM_WAIT_MS`. */
 const CONFIRM_SEED_MS = 400;
 const CONFIRM_MS_MAX = 10_000;
-/** The time that is allowed for the news of a failover to reach all Sentinels. */
+/** How long we allow for news of a failover to reach every Sentinel. */
 const ANNOUNCE_MS = 1_000;
 const REDIRECTS_MAX = 4;
 
-/** Opens no connection. Errors: `invalid-argument`; `unsupported` without a driver; `unavailable` if a client does not tell its database. */
+/**
+ * Creates a connector without opening a connection. Throws `invalid-argument` for an unusable
+ * target, `unsupported` if no driver is installed, or `unavailable` if the client doesn't report
+ * which database it selected.
+ */
 export async function createConnector(
   target: string | RedisTarget,
   clock: Clock = systemClock,
 ): Promise<Connector> {
   const topology = await readTopology(target, clock);
   if (topology.seeds.length === 0)
-    throw invalidArgument('connect: the Redis client has no address');
+    throw invalidArgument(
+      'The Redis client has no address to connect to. Configure at least one server.',
+    );
   return topology.primaryName
     ? throughSentinels(topology, topology.primaryName, clock)
     : throughNodes(topology, clock);
@@ -49,7 +61,7 @@ async function readTopology(target: string | RedisTarget, clock: Clock): Promise
   if ('destroy' in target && typeof target.duplicate === 'function')
     return await nodeRedis.readTopology(target, clock);
   throw invalidArgument(
-    'connect: cannot read the settings of a pool, of a client of "redis" 4, or of a Sentinel client of "redis" 5: pass the URL instead, as redis://… or redis+sentinel://…',
+    'Holdfast can\'t read connection settings from a Redis client pool, a "redis" 4 client, or a "redis" 5 Sentinel client. Pass the URL instead (redis://… or redis+sentinel://…).',
   );
 }
 
@@ -60,13 +72,13 @@ async function loadDriver(): ReturnType<typeof ioredis.load> {
     return await nodeRedis.load().catch((second) => {
       throw new HoldfastError(
         'unsupported',
-        `${errorMessage(first)}; or else: ${errorMessage(second)}`,
+        `Couldn't load either Redis driver (you only need one). ${errorMessage(first)}. Alternatively: ${errorMessage(second)}`,
       );
     });
   }
 }
 
-/** For one server or a cluster. The nodes of a cluster are remembered, because the seeds may fail. */
+/** Connects to a standalone server or a cluster. Caches cluster nodes in case the seeds go down. */
 function throughNodes({ seeds, locate }: Topology, clock: Clock): Connector {
   let known = [...seeds];
   let mayBeCluster = true;
@@ -111,7 +123,7 @@ function throughSentinels({ seeds, locate }: Topology, name: string, clock: Cloc
       const ask = (signal: AbortSignal) => findPrimary(signal, CONFIRM_SEED_MS);
       const { host, port } = await within({ clock }, CONFIRM_MS_MAX, ask).catch(() => primary);
       if (host !== primary.host || port !== primary.port)
-        link.fail(new Error(`Sentinel has made ${host}:${port} the primary`));
+        link.fail(new Error(`Sentinel promoted ${host}:${port} to primary`));
     };
     return keepConfirmed(link, confirm, { clock, askedAtMs });
   };
@@ -119,8 +131,8 @@ function throughSentinels({ seeds, locate }: Topology, name: string, clock: Cloc
 }
 
 /**
- * Holds back commands until `confirm` has run recently, because a deposed primary answers as before until a Sentinel
- * demotes it. A busy link confirms ahead of time, and so never waits.
+ * Holds back commands unless `confirm` ran recently, because a replaced primary keeps responding
+ * normally until a Sentinel demotes it. A busy link reconfirms ahead of time, so it never waits.
  */
 function keepConfirmed(
   link: Link,
@@ -147,7 +159,10 @@ async function askSentinel(seed: Endpoint, name: string, signal: AbortSignal): P
   const link = await dial(seed, { signal, onEnd() {} });
   const asked = link.send(['SENTINEL', 'get-master-addr-by-name', name]);
   const reply = (await abortable(asked, signal).finally(link.close)) as [string, string] | null;
-  if (!reply) throw invalidArgument(`Sentinel knows no primary named ${JSON.stringify(name)}`);
+  if (!reply)
+    throw invalidArgument(
+      `Sentinel has no primary named ${JSON.stringify(name)}. Check the name against your Sentinel configuration.`,
+    );
   return { host: reply[0], port: Number(reply[1]) };
 }
 
@@ -156,7 +171,9 @@ interface Limit {
   readonly signal?: AbortSignal;
 }
 
-/** Moves a seed that fails to the end of `seeds`, so that the next attempt begins with another one. */
+/**
+ * Tries each seed in order. A failed seed moves to the back, so the next attempt starts elsewhere.
+ */
 async function askInTurn<T>(
   seeds: Endpoint[],
   limit: Required<Limit> & { readonly seedMs?: number },
@@ -184,7 +201,9 @@ function within<T>(
   return callback(signal).finally(cancel).finally(unlink);
 }
 
-/** `onEnd` is called at most once: only for a link that was returned, and not after `close`. */
+/**
+ * Opens a link. `onEnd` is called at most once, only after this returns, and never after `close`.
+ */
 async function dial(
   endpoint: Endpoint,
   { signal, onEnd }: Omit<LinkRequest, 'key'>,

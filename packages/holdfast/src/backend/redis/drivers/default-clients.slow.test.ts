@@ -1,4 +1,4 @@
-/** Each kind of client with its default settings, through `connect`, the guard and `holdfast/redlock`. */
+/** Tests `connect`, the guard, and `holdfast/redlock` with each client type's default settings. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient, createCluster, createSentinel } from 'redis';
@@ -18,7 +18,7 @@ import { connect } from '../../../index.ts';
 import Redlock from '../../../integrations/redlock/index.ts';
 
 const at = ({ port }: Redis) => [{ host: '127.0.0.1', port }];
-/** Longer than a link trusts the answer of a Sentinel. */
+/** Longer than a link trusts a Sentinel's response. */
 const QUIET_MS = 2_100;
 
 describe.skipIf(!installed('redis-server'))('default clients', () => {
@@ -108,7 +108,7 @@ describe.skipIf(!installed('redis-server'))('default clients', () => {
 });
 
 describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
-  test('after a planned failover, a quiet client gets no lock from the deposed primary', async () => {
+  test('after a planned failover, an idle client cannot get a lock from the old primary', async () => {
     await using primary = await startRedis();
     await using _replica = await startReplica(primary);
     await using sentinel = await startSentinel(primary);
@@ -125,7 +125,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     expect(outcome).toBe('ExecutionError');
   });
 
-  test('after a planned failover, the pause outlasts the last lock of the deposed primary', async () => {
+  test('after a planned failover, grants stay paused until the last lock from the old primary expires', async () => {
     await using primary = await startRedis();
     await using _replica = await startReplica(primary);
     await using sentinel = await startSentinel(primary);
@@ -141,7 +141,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     expect(await second.withLock('a', () => Date.now())).toBeGreaterThan(expiration);
   }, 60_000);
 
-  test('a Sentinel that does not answer ends no lock, and stops no grant', async () => {
+  test('an unresponsive Sentinel does not affect held locks or new grants', async () => {
     await using primary = await startRedis();
     await using sentinel = await startSentinel(primary);
     await using locks = await connect(sentinel.url);

@@ -1,4 +1,7 @@
-/** The interface of the drivers for `ioredis` and `redis`. Both packages are optional, so their types are not imported. */
+/**
+ * The interface shared by the `ioredis` and `redis` drivers. Both packages are optional, so we
+ * don't import their types.
+ */
 import { importPeer } from '../../../peer.ts';
 import type { Link } from '../link.ts';
 
@@ -7,7 +10,7 @@ export interface Address {
   readonly port: number;
 }
 
-/** The settings of one server, parsed from a URL. */
+/** Connection settings for one server, parsed from a URL. */
 export interface DriverSettings extends Address {
   readonly family: number;
   readonly username?: string | undefined;
@@ -16,16 +19,16 @@ export interface DriverSettings extends Address {
   readonly tls?: { readonly servername?: string | undefined } | undefined;
 }
 
-/** Makes a link to one server, which is not connected yet. It may call `onError` several times. */
+/** Creates a link to one server without connecting it. `onError` may be called more than once. */
 export type Endpoint = (
   onError: (error: unknown) => void,
 ) => Link & { connect(): Promise<unknown> };
 
 export interface Topology {
-  /** The servers to ask for the primary. They are Sentinels if there is a `primaryName`. */
+  /** The servers to ask for the primary's address. If `primaryName` is set, they're Sentinels. */
   readonly seeds: readonly Endpoint[];
   readonly primaryName?: string | undefined;
-  /** Returns the endpoint of a server that a seed has named. An empty host stands for the host of the first seed. */
+  /** Returns the endpoint for an address from a seed. An empty host means the first seed's host. */
   locate(address: Address): Endpoint;
 }
 
@@ -39,7 +42,7 @@ export function mapAddress({ host, port }: Address, map?: AddressMap): Partial<A
   return (typeof map === 'function' ? map(key) : map?.[key]) ?? (host ? { host, port } : { port });
 }
 
-/** Errors: `unsupported`. */
+/** Throws `unsupported` if the package can't be loaded. */
 export function loadPackage<T>(name: 'ioredis' | 'redis'): Promise<T> {
   return importPeer(name, 'Redis');
 }

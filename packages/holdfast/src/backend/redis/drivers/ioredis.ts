@@ -1,4 +1,4 @@
-/** Connects to Redis through the package `ioredis`. */
+/** Connects to Redis using the `ioredis` package. */
 import type { Socket } from 'node:net';
 import { type Clock, waitAtMost } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
@@ -24,12 +24,12 @@ interface Options {
 interface Client {
   readonly isCluster: false;
   readonly options: Options;
-  /** The database that the client has selected. The command `select` changes this field, but not the options. */
+  /** The currently selected database. `select` updates this field but not `options`. */
   readonly condition?: { readonly select: number } | null;
   readonly status: string;
   readonly stream?: Socket;
   duplicate(options: object): Client;
-  /** Replaces the options. It takes URLs, ports and objects, and the earlier arguments take precedence. */
+  /** Replaces the options. Accepts URLs, ports, and objects, and earlier arguments win. */
   parseOptions(...options: readonly unknown[]): void;
   connect(): Promise<void>;
   disconnect(): void;
@@ -49,7 +49,7 @@ interface Cluster {
 
 const READY_MS_MAX = 10_000;
 
-/** These options turn off every feature that would repeat, delay or rewrite a command or its reply. */
+/** Disables every feature that would retry, delay, or rewrite a command or its reply. */
 const PLAIN = {
   lazyConnect: true,
   retryStrategy: null,
@@ -62,7 +62,7 @@ const PLAIN = {
   socketTimeout: undefined,
   sentinels: null,
   readOnly: false,
-  // The backend's keys already begin with the client's prefix.
+  // The backend's keys already include the client's prefix.
   keyPrefix: '',
   stringNumbers: false,
   protocol: 2,
@@ -102,7 +102,9 @@ export async function readTopology(target: object, clock: Clock): Promise<Topolo
   };
 }
 
-/** Waits until the client has connected or failed, because a program may select its database when the client is ready. */
+/**
+ * Waits for the client to connect or fail, since an app may select its database once it's ready.
+ */
 async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
   const events = ['ready', 'close', 'end', 'error'] as const;
   const ended = deferred<true>();
@@ -113,13 +115,13 @@ async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
   if (hasEnded) return;
   throw new HoldfastError(
     'unavailable',
-    `the Redis client has not become ready in ${READY_MS_MAX} ms: Redis does not answer it, or is still loading its data`,
+    `The Redis client wasn't ready after ${READY_MS_MAX} ms. Redis isn't responding or is still loading its data.`,
   );
 }
 
 async function readCluster(cluster: Cluster): Promise<Topology> {
   const { redisOptions, natMap } = cluster.options;
-  // A node of the cluster is preferred to the package, which a bundled program cannot load.
+  // Clone an existing node if there is one, because a bundled app can't import the package.
   const sample = cluster.nodes()[0] ?? (await createClient());
   const template = (node: unknown): Client => {
     const client = sample.duplicate(PLAIN);
@@ -141,8 +143,8 @@ function endpoint(template: Client, options: object): Endpoint {
     const unref = (): unknown => client.stream?.unref();
     return {
       connect() {
-        // An attempt that hangs must not keep the process running. No event announces the socket, so this waits one
-        // turn for it.
+        // A hung connection attempt must not keep the process alive. There's no event for when the
+        // socket is created, so wait one turn of the event loop.
         setImmediate(unref);
         return client.connect().then(unref);
       },

@@ -1,4 +1,4 @@
-/** Connects to Redis through the package `redis`. */
+/** Connects to Redis using the `redis` package. */
 import { abortable } from '../../../base/abort.ts';
 import { abortAfter, type Clock } from '../../../base/clock.ts';
 import { errorMessage, HoldfastError } from '../../../model/errors.ts';
@@ -17,7 +17,7 @@ interface Options {
   readonly socket?: object;
 }
 
-/** The options of a client for a cluster or for Sentinel. */
+/** Options for a cluster or Sentinel client. */
 interface GroupOptions {
   readonly rootNodes?: readonly Options[];
   readonly defaults?: Options;
@@ -46,9 +46,9 @@ interface Package {
 
 const ASK_MS_MAX = 10_000;
 
-/** These options turn off every feature that would repeat, delay or rewrite a command or its reply. */
+/** Disables every feature that would retry, delay, or rewrite a command or its reply. */
 const PLAIN = {
-  // A client has parsed its URL into the other options.
+  // The client has already parsed its URL into the other options.
   url: undefined,
   RESP: 2,
   commandOptions: { timeout: undefined },
@@ -99,19 +99,19 @@ export async function readTopology(target: object, clock: Clock): Promise<Topolo
   };
 }
 
-/** Asks the server which database the client uses, because the client keeps the result of `select` in a private field. */
+/** Asks the server which database is selected, because the client keeps that in a private field. */
 async function askDatabase(client: Client, clock: Clock): Promise<number> {
-  const limit = abortAfter(clock, ASK_MS_MAX, 'no answer came in time');
+  const limit = abortAfter(clock, ASK_MS_MAX, 'timed out waiting for a response');
   try {
     const info = await abortable(client.sendCommand(['CLIENT', 'INFO']), limit.signal);
     const [, database] = /\bdb=(\d+)/.exec(String(info)) ?? [];
-    if (!database) throw new Error('ERR the answer names no database');
+    if (!database) throw new Error("ERR the response doesn't include a database");
     return Number(database);
   } catch (error) {
     const reply = errorMessage(error);
     throw new HoldfastError(
       /^(ERR|NOPERM) /.test(reply) ? 'unsupported' : 'unavailable',
-      `the Redis client cannot tell its database with CLIENT INFO (${reply}): pass a client that is not connected, such as client.duplicate({ database: 0 }), or the URL`,
+      `Couldn't determine the Redis client's database with CLIENT INFO (${reply}). Pass the URL or a client that isn't connected, such as client.duplicate({ database: 0 }).`,
     );
   } finally {
     limit.unlink();
@@ -119,8 +119,8 @@ async function askDatabase(client: Client, clock: Clock): Promise<number> {
 }
 
 /**
- * Reads the private options of a client for a cluster or for Sentinel. `duplicate` passes them to the client's
- * constructor. Here that constructor is replaced by `Object`, and `new Object(x)` returns `x`.
+ * Reads a cluster or Sentinel client's private options. `duplicate` passes them to the client's
+ * constructor, so we swap that constructor for `Object`, because `new Object(x)` returns `x`.
  */
 function readGroupOptions(client: Client): GroupOptions {
   return Object.create(Object.create(client, { constructor: { value: Object } })).duplicate();
@@ -128,13 +128,13 @@ function readGroupOptions(client: Client): GroupOptions {
 
 function endpoint(template: Client, options: Options): Endpoint {
   return (onError) => {
-    // `destroy` does not reach a socket that is still connecting.
+    // We need a signal too, because `destroy` doesn't close a socket that's still connecting.
     const closed = new AbortController();
     const plain = { reconnectStrategy: false, socketTimeout: undefined, signal: closed.signal };
     const socket = { ...template.options?.socket, ...options.socket, ...plain };
     const client = template.duplicate({ ...options, ...PLAIN, socket });
-    // The report is delayed until the package has failed its commands with this error, which says more than the error
-    // of `destroy`.
+    // Let the package reject its pending commands with this error first. Otherwise, they'd get the
+    // less informative error from `destroy`.
     client.on('error', (error) => queueMicrotask(() => onError(error)));
     client.unref();
     return {
@@ -145,7 +145,7 @@ function endpoint(template: Client, options: Options): Endpoint {
         try {
           client.destroy();
         } catch {
-          // Some versions throw if the socket has closed by itself.
+          // Some versions throw if the socket is already closed.
         }
         closed.abort();
       },

@@ -1,4 +1,7 @@
-/** Reads `redis[s]://user:password@host:port/db` and `redis[s]+sentinel://user:password@a,b/name/db`. */
+/**
+ * Parses `redis[s]://user:password@host:port/db` and
+ * `redis[s]+sentinel://user:password@a,b/name/db` URLs.
+ */
 import { isIP } from 'node:net';
 import { decodeComponent, withoutCredentials } from '../../../base/url.ts';
 import { errorMessage, invalidArgument } from '../../../model/errors.ts';
@@ -14,19 +17,19 @@ export function readUrl(url: string, endpoint: (settings: DriverSettings) => End
   const addresses = hosts.split(',').map((text) => parseAddress(text, isSentinel ? 26_379 : 6_379));
   if (!isUrl || isPath === undefined || addresses.some(({ port }) => !(port < 65_536))) {
     throw invalidArgument(
-      `cannot use ${JSON.stringify(withoutCredentials(url))}: write redis://user:password@host:6379/0 or redis+sentinel://a:26379,b:26379/name`,
+      `${JSON.stringify(withoutCredentials(url))} isn't a valid Redis URL. Use the format redis://user:password@host:6379/0 or redis+sentinel://a:26379,b:26379/name.`,
     );
   }
   const family = parseFamily(new URLSearchParams(query));
   const firstHost = addresses[0]?.host || 'localhost';
   const login = {
     username: user ? decodeComponent(user) : undefined,
-    // The variable keeps the password out of the arguments of a command.
+    // The environment variable lets users keep the password off the command line.
     password: password ? decodeComponent(password) : user && (process.env.HOLDFAST_PASSWORD ?? ''),
   };
   const at = (address: Address, more?: Partial<DriverSettings>): Endpoint => {
     const host = address.host || firstHost;
-    // A cluster announces IP addresses, while its certificate has the name in the URL.
+    // A cluster announces IP addresses, but its certificate is for the host name in the URL.
     const servername = [host, firstHost].find((each) => !isIP(each));
     return endpoint({ ...address, host, family, tls: isTls ? { servername } : undefined, ...more });
   };
@@ -37,12 +40,15 @@ export function readUrl(url: string, endpoint: (settings: DriverSettings) => End
   return { seeds, primaryName: decodeComponent(name), locate };
 }
 
-/** Some providers put the version of IP into their URLs. The backend has taken its own options already. */
+/**
+ * Parses `family`, the IP version that some providers put in their URLs. The backend has already
+ * removed its own options from the query, so anything else is an error.
+ */
 function parseFamily(query: URLSearchParams): number {
   const [unknown] = [...query].find((pair) => !/^family=[046]$/.test(pair.join('='))) ?? [];
   if (unknown === undefined) return Number(query.get('family'));
   throw invalidArgument(
-    `cannot use ${JSON.stringify(unknown)} in a Redis URL, which takes prefix, backendId, replicas, acceptLoss and family: for settings of the driver, pass its client`,
+    `Can't use ${JSON.stringify(unknown)} in a Redis URL. The supported parameters are prefix, backendId, replicas, acceptLoss, and family (0, 4, or 6). To set driver options, pass a client instead.`,
   );
 }
 
@@ -52,7 +58,10 @@ function parseAddress(text: string, defaultPort: number): Address {
   return { host: match?.[1] ?? match?.[2] ?? '', port };
 }
 
-/** Sentinels have the password of their servers, or none. In the second case they refuse a login. */
+/**
+ * Authenticates only if the Sentinel requires it. Sentinels either share their servers' password or
+ * don't have one, and a Sentinel without a password rejects `AUTH`.
+ */
 function logInOnDemand(endpoint: Endpoint, login: readonly string[]): Endpoint {
   return (onError) => {
     const link = endpoint(onError);

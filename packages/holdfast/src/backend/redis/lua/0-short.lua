@@ -1,33 +1,37 @@
--- The files of this folder are one script, in their order. `script.ts` puts the constant `CALLS_INFO` before them.
+-- The files in this folder are concatenated in order into one script, and `script.ts` prepends the
+-- `CALLS_INFO` constant.
 --
--- The short path serves a batch that only requests free names exclusively, and releases such lock requests while they have no
--- waiter. It applies the whole batch, or changes nothing and leaves the batch to the general path. It comes first,
--- because Lua creates each function of the general path anew in every call.
+-- This file is the fast path. It handles "short" batches, which only acquire uncontended exclusive
+-- locks and release locks that have no waiters. It either applies the whole batch, or changes
+-- nothing and falls through to the general path. It comes first because Lua would otherwise
+-- recreate all of the general path's functions on every call.
 --
--- `short-batch.ts` sends such a batch as plain words after the request: the session, the number, the last token that
--- the client has seen, and an id and a name for each operation. A release has an empty name. The answer is the token of
--- all the lock requests.
+-- `short-batch.ts` sends a short batch as plain arguments after the JSON request: the session ID,
+-- the batch number, the last token that the client saw, and then an ID and lock name for each
+-- operation. An empty name means a release. The response is one token, shared by all the acquired
+-- locks.
 --
--- The short path writes the same fields and entries as the general path; `1-store.lua` lists them. Its rows are
--- shorter, and `load` expands them.
+-- The fast path writes the same hash fields and index entries as the general path (see
+-- `1-store.lua`), but its rows use a compact form that `load` expands.
 
 local DATA, INDEX, words = KEYS[1], KEYS[2], ARGV
 local call, format = redis.call, string.format
 
 local time = call('TIME')
--- The answer of INFO, which identifies the server. It is empty if the script does not call INFO, or may not.
+-- The INFO response, which identifies the server. It's empty if INFO is skipped or not allowed.
 local replication = CALLS_INFO and redis.pcall('INFO', 'replication')
 if type(replication) ~= 'string' then replication = '' end
 local seconds, micros = time[1] + 0, time[2] + 0
 local wallMs = seconds * 1000 + (micros - micros % 1000) / 1000
--- The token that the clock suggests: the time since 2020, in steps of 10 microseconds.
+-- The current time as a token: the number of 10-microsecond intervals since 2020.
 local clockToken = (seconds - 1577836800) * 100000 + (micros - micros % 10) / 10
 
 local function applyShort()
   local pack, unpackRow = cmsgpack.pack, cmsgpack.unpack
   local lockRequestPrefix, number, last = 'c' .. words[2] .. ':', words[3] + 0, #words / 2
-  -- The operations are numbered from 3: operation `at` has the id `words[2 * at - 1]` and the name `words[2 * at]`.
-  -- A release reads its lock request, and a lock request reads the queue of its name.
+  -- Operations are numbered from 3, so operation `at` has its ID in `words[2 * at - 1]` and its
+  -- lock name in `words[2 * at]`. For a release, read the lock request. For an acquire, read the
+  -- queue.
   local fields = { 'gate', 'b' .. words[2], false }
   for at = 3, last do
     local name = words[2 * at]
@@ -37,17 +41,17 @@ local function applyShort()
   if not found[1] or not found[2] then return end
   local lastToken, epoch, replicationId, fromMs, untilMs, isFollowed = unpackRow(found[1])
   local lastNumber, _, sessionEpoch = unpackRow(found[2])
-  -- The general path handles every sign of a loss: another server, or a client that has seen a later token.
+  -- Fall through on any sign of data loss: a different server, or a client that saw a newer token.
   if CALLS_INFO and not (replication:find(replicationId, 1, true) and replication:find('role:master', 1, true)) then return end
   if words[4] + 0 > lastToken then return end
-  -- The general path has stored in the row `gate` a period in which nothing expires. Within that period, every session
-  -- of this epoch is live.
+  -- The general path stores a time window in the `gate` row during which nothing expires. Inside
+  -- that window, every session from the current epoch is known to be live.
   if wallMs < fromMs or wallMs >= untilMs or sessionEpoch ~= epoch or number ~= lastNumber + 1 then return end
 
   local token = clockToken > lastToken and clockToken or lastToken + 1
   local gate = pack(token, epoch, replicationId, fromMs, untilMs, isFollowed)
-  -- `put` collects the arguments of HSET. Its zeros reserve room for one operation, because Lua copies a table that
-  -- grows.
+  -- `put` collects the HSET arguments. The zeros preallocate room for one operation, because Lua
+  -- copies a table when it grows.
   local put, putCount = { 'gate', gate, fields[2], pack(number, token, epoch), 0, 0, 0, 0 }, 4
   local goneCount, addedEntries, goneRows, goneEntries, holderInfix = 0, nil, nil, nil, nil
   for at = 3, last do
@@ -64,7 +68,7 @@ local function applyShort()
       addedEntries, holderInfix = addedEntries or { 0, 0, 0, 0 }, holderInfix or '\0h' .. format('%016d', token)
       local lockRequest = lockRequestPrefix .. words[2 * at - 1]
       local entry = field .. holderInfix .. lockRequest
-      -- The short row of a queue is the value `true`, which is the byte 195 in MessagePack.
+      -- A queue's compact form is just `true`, which is byte 195 in MessagePack.
       put[putCount + 1], put[putCount + 2] = field, '\195'
       put[putCount + 3], put[putCount + 4] = lockRequest, pack(entry, field, wallMs)
       addedEntries[putCount - 3], addedEntries[putCount - 2] = '0', lockRequest
@@ -72,7 +76,8 @@ local function applyShort()
       putCount = putCount + 4
     end
   end
-  -- A full Redis refuses only the first write of a script. Nothing has changed then, so the general path can take over.
+  -- When Redis is out of memory, it only rejects a script's first write. Nothing has changed at
+  -- that point, so it's safe to fall through to the general path.
   if type(redis.pcall('HSET', DATA, unpack(put, 1, putCount))) == 'table' then return end
   if addedEntries then call('ZADD', INDEX, unpack(addedEntries)) end
   if goneRows then

@@ -1,20 +1,27 @@
--- The general path begins here. All data is in two keys that share a slot, have no TTL and are never empty, so a missing
--- key is a loss.
+-- The general path starts here. All data lives in two keys in the same cluster slot. They have no
+-- TTL and are never empty, so a missing key means that data was lost.
 --
--- The hash has rows in MessagePack:         The sorted set is an index. All scores are 0, so entries sort by bytes:
---   meta                                      c<session>:<id>               the lock requests of a session
---   s<session>       a session                e<session>:<key>              its ephemeral records
---   b<session>       its last batch           q<name> NUL h|w <token><row>  the holders and waiters of a name
---   c<session>:<id>  a lock request                  r<key>                        the records
---   q<name>          the counts of a queue    d<time><row>                  when a row needs attention
+-- The first key is a hash of MessagePack rows:
+--   meta             store-wide state
+--   s<session>       a session
+--   b<session>       a session's last batch
+--   c<session>:<id>  a lock request
+--   q<name>          a queue's holder and waiter counts
 --   r<key>           a record
---   l<number>        a key that has changed, and when
+--   l<number>        a change log entry: which key changed, and when
 --   f<kind>:<topic>  followers
---   gate             the last token, and when the short path may run
+--   gate             the last token, and when the fast path may run
+--
+-- The second is a sorted set used as an index. Every score is 0, so entries sort by their bytes:
+--   c<session>:<id>               a session's lock requests
+--   e<session>:<key>              a session's ephemeral records
+--   q<name> NUL h|w <token><row>  a lock's holders and waiters
+--   r<key>                        records
+--   d<time><row>                  when a row is due for maintenance, such as expiry
 
 local quote, concat = cjson.encode, table.concat
 local request = cjson.decode(words[1])
--- If the short path has declined a batch, its words are converted into a general request.
+-- If a short batch fell through from the fast path, convert its arguments to a general request.
 if words[2] then
   request.session, request.number, request.operations = words[2], words[3] + 0, {}
   for i = 5, #words, 2 do
@@ -23,18 +30,19 @@ if words[2] then
   end
 end
 
--- The budget of work for this call. Redis serves nothing else during a script, so longer work is spread over several
--- calls.
+-- This call's budget. A script blocks Redis, so long tasks are spread across several calls.
 local stepsLeft = 1024
 
--- Changes are collected and written together, because each command has a fixed cost. A missing row is `false`.
+-- Buffer changes and write them together, because each command has a fixed overhead. `false` stands
+-- for a missing row.
 local rows, changedRows, changedEntries = {}, {}, {}
 
 local function save(field, row)
   rows[field], changedRows[field] = row, row
 end
 
--- Reads a row as a sequence of values. The short path uses such rows, because they are quicker to unpack than a table.
+-- Reads a row stored as a sequence of values. The fast path uses this form, because it's faster to
+-- unpack than a table.
 local function loadValues(field)
   return cmsgpack.unpack(call('HGET', DATA, field) or '')
 end
@@ -43,13 +51,13 @@ local function load(field)
   if rows[field] ~= nil then return rows[field] end
   local row, queue, sinceMs = loadValues(field)
   if queue then
-    -- The short path has written this lock request, so it is expanded to the full form.
+    -- The fast path wrote this lock request, so expand it to the full form.
     local token, session, id = row:match('%zh(%d+)c(%x+):(.*)')
     local place = { name = queue:sub(2), state = 'held', heldSinceMs = sinceMs }
     row = { session = session, id = id, token = token, mode = 'exclusive', sinceMs = sinceMs, places = { place } }
   elseif row == true then
-    -- The short path has written this queue. The queue and its lock request are saved in the full form, so that the short path
-    -- no longer releases the lock request.
+    -- The fast path wrote this queue. Save both the queue and its lock request in the full form,
+    -- which stops the fast path from releasing the lock.
     local lockRequest = call('ZRANGEBYLEX', INDEX, '[' .. field .. '\0h', '(' .. field .. '\0i')[1]:match('%zh%d+(.*)')
     save(lockRequest, load(lockRequest))
     row = { held = 1, waiting = 0 }
@@ -59,7 +67,7 @@ local function load(field)
   return rows[field]
 end
 
--- The fields and packed values of `saveValues`, which `writeRows` writes together with the changed rows.
+-- Fields and packed values from `saveValues`. `writeRows` writes them along with the changed rows.
 local packedRows = {}
 
 local function saveValues(field, ...)
@@ -70,7 +78,7 @@ local function setEntry(entry, isPresent)
   changedEntries[entry] = isPresent
 end
 
--- Splits a long command, because Lua can pass only a few thousand arguments.
+-- Splits a long command into several, because Lua can only pass a few thousand arguments.
 local function callInParts(command, key, words)
   for from = 1, #words, 2000 do call(command, key, unpack(words, from, math.min(from + 1999, #words))) end
 end
@@ -94,8 +102,8 @@ local function writeRows()
   callInParts('HDEL', DATA, deleted)
 end
 
--- Returns the first entries of the index that have the prefix and follow `after`. The byte 255 ends the range, because
--- UTF-8 never contains it.
+-- Returns up to `limit` index entries with the prefix, starting after `after`. Byte 255 works as
+-- the upper bound because it never appears in UTF-8.
 local function entries(prefix, limit, after)
   writeEntries()
   return call('ZRANGEBYLEX', INDEX, after and '(' .. after or '[' .. prefix, '(' .. prefix .. '\255', 'LIMIT', 0, limit)
@@ -107,7 +115,8 @@ local function sortable(number)
   return format('%016d', number)
 end
 
--- Answers are written by hand, because cjson rounds numbers to 14 digits, and makes an object of an empty list.
+-- We build JSON responses by hand, because cjson rounds numbers to 14 digits and encodes an empty
+-- list as an object.
 local function list(items)
   return '[' .. concat(items, ',') .. ']'
 end

@@ -1,14 +1,14 @@
--- Detects that Redis has lost data, and begins a new epoch. Tokens follow the clock, so they also rise across a loss
--- that is not detected.
+-- Detects when Redis has lost data, and starts a new epoch. Tokens track the clock, so as long as
+-- the clock is right, they keep increasing even after undetected data loss.
 
 local FORMAT = '3'
--- After a loss, nothing is granted for the longest TTL that was in use during the last hour.
+-- After data loss, grants are paused for the longest TTL used in the past hour, up to a minute.
 local GRACE_MS_MAX, GRACE_MS_UNKNOWN, TTL_MEMORY_MS = 60000, 10000, 3600000
--- If the clock is behind the known tokens, it gives no bound for the lost ones. A new epoch then skips this many
--- tokens, which equals ten seconds.
+-- If the clock is behind the tokens that we know about, it can't tell us how high the lost tokens
+-- went. In that case, a new epoch skips this many tokens (ten seconds' worth).
 local TOKEN_GAP = 1000000
 
--- `now` is like `wallMs`, but never goes back.
+-- `now` is like `wallMs`, except that it never goes backward.
 local meta, now, isFull
 
 local function infoField(info, name)
@@ -16,8 +16,8 @@ local function infoField(info, name)
   return at and info:match('%w*', at + 1)
 end
 
--- Without an id, the script cannot tell one server from another. It then leaves the stored id as it is, so that other
--- clients, which may call INFO, still notice a change.
+-- Without a replication ID, the script can't tell servers apart. It then leaves the stored ID
+-- alone, so that other clients that are allowed to call INFO can still detect a change.
 local role = infoField(replication, 'role')
 local replicationId = role and infoField(replication, 'master_replid')
 
@@ -45,9 +45,9 @@ local function rememberTtl(ttlMs)
   if ttlMs >= (meta.ttlMs or 0) or now > meta.ttlSeenAt + TTL_MEMORY_MS then meta.ttlMs, meta.ttlSeenAt = ttlMs, now end
 end
 
--- Finds out whether Redis is full. A full Redis refuses only the first write of a script, and never a delete. So this
--- probe runs before all changes, and its empty delete lets the script go on to renew and release. It fails on a
--- replica.
+-- Checks whether Redis is out of memory. If it is, Redis only rejects a script's first write, and
+-- never a delete. The probe therefore runs before any other change, and follows up with a no-op
+-- delete so that the script can still renew and release locks. On a replica, it raises an error.
 local function probeMemory()
   local reply = redis.pcall('HSETNX', DATA, 'format', FORMAT)
   if type(reply) ~= 'table' then return end
@@ -56,18 +56,18 @@ local function probeMemory()
   call('HDEL', DATA, '')
 end
 
--- Loads `meta`, and creates the store if it is missing. Returns whether a part of the store was evicted, which makes
--- the rest useless.
+-- Loads `meta`, creating the store if it doesn't exist. Returns whether part of the store was
+-- evicted, which makes the rest unusable.
 local function loadStore()
   local found, hasIndex = call('HGET', DATA, 'format'), call('ZSCORE', INDEX, '')
   if found and found ~= FORMAT then
-    error({ err = 'UNSUITABLE ' .. DATA .. ' has another format: upgrade holdfast, or choose another prefix' })
+    error({ err = 'UNSUITABLE ' .. DATA .. ' uses a different storage format. Upgrade Holdfast, or choose a different prefix.' })
   end
-  -- The short path may have begun a new index after the old one was deleted. Such an index lacks the empty entry, and
-  -- is recognized by its holders.
+  -- If the index was deleted, the fast path may have recreated it without the empty marker entry.
+  -- We can still recognize that index as ours by its holder entries.
   local hasOwnIndex = hasIndex or (call('ZRANGEBYLEX', INDEX, '[q', '(r', 'LIMIT', 0, 1)[1] or ''):find('%zh%d+c')
   if not found and (call('EXISTS', DATA) == 1 or (not hasOwnIndex and call('EXISTS', INDEX) == 1)) then
-    error({ err = 'WRONGTYPE the keys have other contents' })
+    error({ err = 'WRONGTYPE the keys contain unrecognized data' })
   end
   probeMemory()
   meta = load('meta')
@@ -75,7 +75,7 @@ local function loadStore()
   if meta and hasIndex then return false end
   local isEvicted = meta or hasOwnIndex
   call('UNLINK', DATA, INDEX)
-  -- Without a long value, Redis would use an encoding that it searches linearly.
+  -- Store one long value, so that Redis doesn't pick a compact encoding with linear lookups.
   local padding = string.rep(' ', 256)
   call('HSET', DATA, 'format', FORMAT, 'padding', padding)
   call('ZADD', INDEX, 0, '', 0, padding)
@@ -84,31 +84,36 @@ local function loadStore()
   return isEvicted
 end
 
--- Whether this server was promoted from a replica. Only then does Redis report an earlier replication id.
+-- Returns whether this server was promoted from a replica, which is the only case where Redis
+-- reports a previous replication ID.
 local function wasPromoted()
   return (infoField(replication, 'master_replid2') or ''):find('[^0]')
 end
 
--- Whether another Redis process wrote the data last. That process may have had newer data than this one.
+-- Returns whether the data was last written by a different Redis process, which may have had newer
+-- data than this one.
 local function hasServerChanged()
   if not replicationId or replicationId == meta.replicationId then return false end
   local previous = meta.runId
   meta.replicationId, meta.runId = replicationId, readServerField('run_id') or replicationId
-  -- A new replication id alone proves nothing, because it also changes when the first replica comes or the last one has
-  -- gone.
+  -- A new replication ID isn't enough evidence, because the ID also changes when the first replica
+  -- connects or after the last one leaves.
   return previous and (previous ~= meta.runId or wasPromoted())
 end
 
--- The latest time at which this server can have started. The uptime is in whole seconds.
+-- Returns the latest time that this server could have started, since uptime is in whole seconds.
 local function readStartTime()
   local uptime = replicationId and tonumber(readServerField('uptime_in_seconds')) or 0
   return math.min(now, (seconds - uptime + 1) * 1000 + meta.aheadMs)
 end
 
--- Stops all grants for one TTL after a loss, so that forgotten holders reach their deadlines first. A restart loses
--- only grants from before the start of the server, so the pause counts from that start. Redis does not tell the time of
--- any other loss, so that pause counts from its discovery. Data or an answer from after the start shows that the loss
--- was no restart. `request.lagMs` is the time for which other clients may go on using a replaced primary.
+-- Pauses all grants for one TTL after data loss, so that any holders we lost track of reach their
+-- deadlines first.
+--
+-- A restart can only lose grants from before the server started, so that pause is measured from the
+-- start time. If there's data or a response from after the start, the cause wasn't a restart. Redis
+-- doesn't tell us when other losses happened, so we measure from when the loss was discovered. We
+-- also add `request.lagMs`, which is how long other clients may keep using a replaced primary.
 local function pauseGrants(seen)
   if seen.ttlMs then rememberTtl(seen.ttlMs) end
   local isRestart = meta.startedAt and (seen.atMs or 0) <= meta.startedAt
@@ -116,8 +121,8 @@ local function pauseGrants(seen)
   meta.graceUntil = math.max(meta.graceUntil, fromMs + (meta.ttlMs or GRACE_MS_UNKNOWN))
 end
 
--- Begins a new epoch if there is a sign of a loss. `seen` is the state of Redis in the last answer that this client
--- has got.
+-- Starts a new epoch if there's any sign of data loss. `seen` is the state that Redis reported in
+-- its last response to this client.
 local function checkEpoch(seen)
   if role and role ~= 'master' then error({ err = 'READONLY this is a replica' }) end
   local isEvicted = loadStore()
@@ -136,12 +141,12 @@ local function checkEpoch(seen)
     local known = math.max(meta.lastToken, seenToken)
     beginEpoch(known < clockToken and clockToken or known + TOKEN_GAP + clockToken % TOKEN_GAP)
   end
-  -- An empty Redis may be new. It has lost its data if a client knows an earlier epoch.
+  -- An empty Redis might just be new, but if a client has seen an earlier epoch, data was lost.
   if isLoss or (meta.lostAt and seen.epoch and seen.epoch ~= meta.epoch) then pauseGrants(seen) end
 end
 
--- Stores when the short path may run: on this server, until the next row is due, but not during a pause or if the clock
--- goes back.
+-- Records when the fast path may run: only on this server, and only until the next row is due. It's
+-- also disabled while grants are paused, or if the clock goes backward.
 local function saveGate()
   local untilMs = now < meta.graceUntil and 0 or (meta.dueAt or now) - meta.aheadMs
   local idLine, isFollowed = 'master_replid:' .. (meta.replicationId or 'unknown'), (meta.followedUntil or 0) >= now
@@ -152,7 +157,8 @@ local function isLive(session)
   return session and session.epoch == meta.epoch and session.expiresAt > now
 end
 
--- Moves the time at which a row needs attention. Either time may be missing. No row is due before `meta.dueAt`.
+-- Changes when a row is due for maintenance. Either time may be nil. This maintains the invariant
+-- that no row is due before `meta.dueAt`.
 local function reschedule(field, from, to)
   if from then setEntry('d' .. sortable(from) .. field, false) end
   if not to then return end

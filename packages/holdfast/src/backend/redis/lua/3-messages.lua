@@ -1,10 +1,10 @@
--- Messages go only to the processes that they concern, each of which has its own channel.
+-- Notifications. Each process has its own channel, so it only receives messages that affect it.
 
 local FOLLOWER_MS = 60000
 
--- Pairs of channel and text, to publish at the end.
+-- Channel and message pairs to publish at the end of the script.
 local messages = {}
--- The notices for the session that sent this batch. They travel in the answer, and are not published.
+-- Notices for the session that sent this batch. They go in the response instead of being published.
 local ownNotices = {}
 local toldFollowers = {}
 
@@ -13,7 +13,7 @@ local function noticeOf(lockRequest, place)
     .. optional('slot', place.slot) .. optional('note', place.note) .. '}'
 end
 
--- A message without a notice makes the session read all its lock requests.
+-- If `notice` is omitted, the session rereads all its lock requests.
 local function tellSession(id, notice)
   if notice and request.type == 'apply' and id == request.session then return table.insert(ownNotices, notice) end
   local text = '{"kind":"session","topic":"' .. id .. (notice and '","notice":' .. notice .. '}' or '"}')
@@ -29,13 +29,13 @@ local function tellFollowers(kind, topic)
   for channel in pairs(followers.channels) do table.insert(messages, { channel, quote({ kind = kind, topic = topic }) }) end
 end
 
--- Notifies the followers of each prefix of the key. The row `lengths` lists the lengths of all followed prefixes, so
--- that only these must be looked up.
+-- Notifies the followers of every prefix of the key. The `lengths` row lists which prefix lengths
+-- are being followed, so we only have to look those up.
 local function tellFollowersOfKey(key)
   for length in pairs(load('lengths') or {}) do tellFollowers('records', key:sub(1, length)) end
 end
 
--- Renews one member of a table of deadlines, and drops those that are over.
+-- Extends one entry in a table of deadlines, and removes expired entries.
 local function refresh(deadlines, member)
   for other, expiresAt in pairs(deadlines) do
     if expiresAt <= now then deadlines[other] = nil end
@@ -50,7 +50,8 @@ local function follow(kind, topic, channel)
   meta.followedUntil = now + FOLLOWER_MS
   save(field, { channels = refresh(old.channels, channel), expiresAt = meta.followedUntil })
   reschedule(field, old.expiresAt, meta.followedUntil)
-  -- Loading gives a short lock request its full form. The short path would release it without telling the followers.
+  -- Loading the queue expands a compact lock request to its full form. Otherwise, the fast path
+  -- could release the lock without notifying followers.
   if kind == 'holders' then load('q' .. topic) end
   if kind == 'records' then save('lengths', refresh(load('lengths') or {}, #topic)) end
 end

@@ -1,5 +1,6 @@
--- Lock requests and their queues, with the rules of `local/machine.ts`. A lock request has a place in the queue of each of its names.
--- Its id and token are kept as text, because Lua formats numbers slowly.
+-- Lock requests and queues, following the rules in `local/machine.ts`. A request has a "place" in
+-- the queue for each of its lock names. IDs and tokens are stored as strings, because Lua is slow
+-- at formatting numbers.
 
 local DONE, NOT_HELD = '{"type":"done"}', '{"type":"not-held"}'
 
@@ -15,7 +16,7 @@ local function queueEntry(lockRequest, place)
   return queuePrefix(place.name, place.state) .. lockRequest.token .. lockRequestField(lockRequest)
 end
 
--- The lock request and the place that an entry of a queue stands for.
+-- Returns the lock request and place that a queue entry refers to.
 local function resolve(name, entry)
   local lockRequest = load(entry:sub(#queuePrefix(name) + DIGITS + 1))
   for _, place in ipairs(lockRequest.places) do
@@ -27,7 +28,8 @@ local function loadQueue(name)
   return load('q' .. name) or { held = 0, waiting = 0 }
 end
 
--- Whether a lock request can hold the name beside its holders, which all have the same kind of mode.
+-- Returns whether a request can share the lock with its current holders, which all have the same
+-- kind of mode.
 local function fits(mode, queue)
   if queue.held == 0 then return true end
   if type(mode) == 'table' then return queue.slots and queue.held < mode.permits end
@@ -39,7 +41,7 @@ local function isFree(name, mode)
   return now >= meta.graceUntil and (not queue or (queue.waiting == 0 and fits(mode, queue)))
 end
 
--- `slots` has a character for each permit: "x-x" means that 0 and 2 are taken.
+-- `slots` has one character per permit. For example, "x-x" means that slots 0 and 2 are taken.
 local function markSlot(queue, slot, mark)
   queue.slots = queue.slots:sub(1, slot) .. mark .. queue.slots:sub(slot + 2)
 end
@@ -72,8 +74,8 @@ local function leave(lockRequest, place)
   place.state, place.slot = 'ended', nil
 end
 
--- Grants the name to the oldest waiters, as far as their modes fit. During a pause, or without steps left, a later call
--- continues.
+-- Grants the lock to as many of the oldest waiters as fit. If grants are paused or the budget runs
+-- out, a later call picks up where this one left off.
 local function promote(name)
   while true do
     local queue = load('q' .. name)
@@ -99,11 +101,11 @@ end
 local function applyRequest(session, operation)
   local mode, places, notices = operation.mode, {}, {}
   if not operation.wait then
-    -- During the pause after a loss, a try gets an error. "busy" would make a job believe that another process does its
-    -- work.
+    -- While grants are paused after data loss, return an error instead of "busy". Otherwise, the
+    -- caller would assume that another process holds the lock and is doing the job.
     if now < meta.graceUntil then
-      return format('{"type":"rejected","code":"unavailable","message":"Redis may have lost locks in a restart, flush or '
-        .. 'failover, so nothing is granted for another %d ms"}', meta.graceUntil - now)
+      return format('{"type":"rejected","code":"unavailable","message":"Redis may have lost locks in a restart, flush, or '
+        .. 'failover, so no locks will be granted for another %d ms."}', meta.graceUntil - now)
     end
     for _, name in ipairs(operation.names) do
       if not isFree(name, mode) then return '{"type":"busy"}' end
@@ -155,8 +157,8 @@ local function findHolder(hold)
   if (lockRequest.generation or 0) == hold.generation then return lockRequest, place end
 end
 
--- Finds a holder whose session is live. A holder of an older epoch does not count, because the lost data may have had
--- its successor.
+-- Finds a holder with a live session. Holders from older epochs don't count, because they may have
+-- been replaced in the data that was lost.
 local function findLiveHolder(hold)
   local lockRequest, place = findHolder(hold)
   if lockRequest and isLive(load('s' .. lockRequest.session)) then return lockRequest, place end
@@ -169,8 +171,8 @@ local function endHold(lockRequest, place, note)
   tellSession(lockRequest.session, noticeOf(lockRequest, place))
 end
 
--- Tells the first waiters to read again, because the holder may now expire sooner than they expect. A call of any one
--- of them then ends the expired session.
+-- Tells the first few waiters to reread, because the holder may now expire sooner than they expect.
+-- A call from any one of them is enough to expire the session.
 local function warnWaiters(name)
   if loadQueue(name).waiting == 0 then return end
   for _, entry in ipairs(entries(queuePrefix(name, 'waiting'), 3)) do tellSession(resolve(name, entry).session) end
@@ -185,7 +187,7 @@ local function move(session, id, hold)
     mode = old.mode, value = old.value, sinceMs = old.sinceMs, places = { place },
   }
   addLockRequest(lockRequest)
-  -- The new lock request has taken over the slot, so the end of the old lock request must not free it.
+  -- The new request took over the slot, so ending the old request must not free it.
   from.slot = nil
   enter(lockRequest, place, 'held')
   endHold(old, from)

@@ -1,13 +1,13 @@
--- Sessions, their batches and their records, and the work that falls due. Nothing in Redis runs by itself, so the next
--- call of any client does that work.
+-- Sessions, batches, records, and maintenance such as expiry. Scripts can't run on a timer, so the
+-- next call from any client performs whatever maintenance is due.
 
--- The log keeps the changed keys for this time, up to this number. A follower that is further behind reads all its
--- records again.
+-- The change log's retention time and maximum length. A follower that falls further behind has to
+-- reread all its records.
 local LOG_MS, LOG_LENGTH_MAX = 60000, 10000
-local NO_SPACE = '{"type":"rejected","code":"no-space","message":"Redis is full: delete keys, or raise maxmemory"}'
+local NO_SPACE = '{"type":"rejected","code":"no-space","message":"Redis is full. Delete keys or raise maxmemory."}'
 
--- The log has the changes after `meta.forgotten`, up to `meta.changes`. Each new entry removes up to two old ones, so the
--- log shrinks after a burst.
+-- The log holds entries `meta.forgotten + 1` through `meta.changes`. Each new entry prunes up to
+-- two old ones, so the log shrinks again after a burst.
 local function logChange(key)
   meta.changes = meta.changes + 1
   save(format('l%d', meta.changes), { key, now })
@@ -56,13 +56,15 @@ local function setDeadline(id, session, expiresAt)
   save('s' .. id, session)
 end
 
--- The deadline gets one more millisecond, because `now` is rounded down, and a session must not end early.
+-- Add a millisecond to the deadline, because `now` is rounded down and a session must not expire
+-- early.
 local function renew(id, session)
   setDeadline(id, session, now + session.ttlMs + 1)
   if session.hasRequested then rememberTtl(session.ttlMs) end
 end
 
--- Releases a lock request, and answers `not-held` if it had already ended. `holdfast/redlock` must report such a broken lock.
+-- Releases a lock, and returns `not-held` if it was already lost, which `holdfast/redlock` has to
+-- report.
 local function releaseStrictly(field)
   local result = DONE
   for _, place in ipairs(load(field) and load(field).places or {}) do
@@ -77,7 +79,8 @@ local function applyOne(id, session, operation)
   if kind == 'release' then return (session.isStrict and releaseStrictly or release)(format('c%s:%d', id, operation.id)) end
   if kind == 'write' then return write(id, operation) end
   if kind == 'break' then return breakHold(operation.hold, operation.note) end
-  -- `holdfast/redlock` extends a lock by a move, and a full Redis must not take locks from their holders.
+  -- `holdfast/redlock` extends a lock by moving it. Allow that even when Redis is full, so that
+  -- holders don't lose their locks.
   if isFull and not (kind == 'move' and session.isStrict) then return NO_SPACE end
   if kind == 'proclaim' then return proclaim(format('c%s:%d', id, operation.id), operation.value) end
   session.hasRequested = true
@@ -85,14 +88,14 @@ local function applyOne(id, session, operation)
   return applyRequest(id, operation)
 end
 
--- Applies the session's next batch, or repeats the results of its last one. Returns nil for a batch with any other
--- number.
+-- Applies the session's next batch, or returns the previous results for a retry. Returns nil if the
+-- batch number is out of sequence.
 local function apply(id, session, batch)
   local number, results = loadValues('b' .. id)
   if batch.number == number then
-    -- The short path stores only the token of a batch, from which the client rebuilds the results.
+    -- The fast path only stores the batch's token, and the client rebuilds the results from that.
     if type(results) == 'number' then return format('%d', results) end
-    -- The notices of the first answer were not stored, so the session must read its lock requests again.
+    -- The original response's notices weren't stored, so have the session reread its lock requests.
     tellSession(id)
   elseif batch.number == (number or 0) + 1 then
     results = {}
@@ -100,8 +103,8 @@ local function apply(id, session, batch)
     results = list(results)
     if session.hasRequested then rememberTtl(session.ttlMs) end
     save('s' .. id, session)
-    -- The epoch in this row opens the short path to the session. It is stored only after a first lock request, because only
-    -- the general path remembers the session's TTL.
+    -- Storing the epoch in this row enables the fast path for the session. Wait until after its
+    -- first lock request, because only the general path records the session's TTL.
     saveValues('b' .. id, batch.number, results, session.hasRequested and session.epoch)
   else
     return
@@ -109,8 +112,8 @@ local function apply(id, session, batch)
   return '{"results":' .. results .. ',"notices":' .. list(ownNotices) .. '}'
 end
 
--- Removes the lock requests and records of an expired session, as far as the steps of this call allow. Returns whether the
--- session is gone.
+-- Removes as many of an expired session's lock requests and records as the budget allows. Returns
+-- whether the session is completely gone.
 local function clearSession(id)
   for _, field in ipairs(entries('c' .. id .. ':', stepsLeft + 1)) do
     if stepsLeft <= 0 then return false end
@@ -129,8 +132,8 @@ local function clearSession(id)
   return true
 end
 
--- Expires sessions and followers, and continues postponed grants. Returns whether all due work is done. Until then only
--- renewals are served, so that no client sees half of the work.
+-- Expires sessions and followers, and resumes postponed grants. Returns whether it finished. Until
+-- it does, the script only serves renewals, so that clients never see a partial cleanup.
 local function doDueWork()
   while meta.dueAt and meta.dueAt <= now do
     if stepsLeft <= 0 then return false end

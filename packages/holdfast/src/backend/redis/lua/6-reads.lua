@@ -1,4 +1,5 @@
--- Reads. A page ends early when the steps of a call are used up, but has at least one item. A queue is read whole.
+-- Read queries. A page is cut short when the call's budget runs out, but not before it has at least
+-- one item. Each queue is always read in full.
 
 local BYTES_PER_STEP = 4096
 
@@ -8,7 +9,7 @@ local function readLockRequests(name, state, hasTtl)
     local lockRequest, place = resolve(name, entry)
     local session = load('s' .. lockRequest.session)
     stepsLeft = stepsLeft - 2
-    -- Waiters of an older epoch are dropped when their turn comes.
+    -- Hide waiters from older epochs, which aren't removed until they reach the front of the queue.
     if state == 'held' or isLive(session) then
       items[#items + 1] = quote(session.by):sub(1, -2)
         .. format(',"token":%d,"generation":%d,"session":"%s","sinceMs":%d', lockRequest.token, lockRequest.generation or 0,
@@ -35,7 +36,8 @@ local function readRecord(key)
   return '{"key":' .. quote(key) .. ',"value":' .. quote(record.value) .. format(',"version":%d}', record.version)
 end
 
--- Adds the items with a prefix. `section` is 'q' or 'r'. Returns the last name or key, if there are more.
+-- Appends the queues (section 'q') or records (section 'r') under a prefix to `items`. If there are
+-- more to read, returns the last name or key.
 local function scan(section, query, items)
   local read, after = section == 'q' and readQueue or readRecord, query.after
   while true do
@@ -54,7 +56,7 @@ local function readPage(section, query)
   return '{"epoch":"' .. meta.epoch .. '","items":' .. list(items) .. ',"hasMore":' .. tostring(hasMore) .. '}'
 end
 
--- A page of the lock requests of a session, with the `after` of the next page.
+-- Returns one page of a session's lock requests, with an `after` cursor if there may be more.
 local function readNotices(id, after)
   local notices = {}
   for _, field in ipairs(entries('c' .. id .. ':', math.max(stepsLeft, 1), after)) do
@@ -66,7 +68,8 @@ local function readNotices(id, after)
   return '{"notices":' .. list(notices) .. '}'
 end
 
--- The lock requests of a session that hold these names. Its cost does not depend on the number of waiters.
+-- Returns a session's granted requests for these locks. The cost is independent of the number of
+-- waiters.
 local function readGrants(id, names)
   local notices = {}
   for _, name in ipairs(names) do
@@ -79,8 +82,9 @@ local function readGrants(id, names)
   return '{"notices":' .. list(notices) .. '}'
 end
 
--- The changes since the cursor, and then more records while it `isScanning`. The pages up to one without `hasMore`
--- add up to one snapshot, because each key is read again after its last change.
+-- Returns the changes since the cursor, followed by more records if the initial scan is still in
+-- progress. Merging pages until `hasMore` is false gives a consistent snapshot, because each key is
+-- reread after its last change.
 local function readChanges(prefix, cursor)
   local isWhole = not cursor or cursor.epoch ~= meta.epoch or cursor.changes < meta.forgotten
   if isWhole then cursor = { epoch = meta.epoch, changes = meta.changes, isScanning = true } end
@@ -102,7 +106,7 @@ local function readChanges(prefix, cursor)
     quote(cursor), tostring(isWhole), tostring(cursor.isScanning or cursor.changes < meta.changes), list(records), list(deleted))
 end
 
--- Reads the holders of a name for its followers, with the token of the first waiter.
+-- Returns a lock's holders and its first waiter's token, for followers.
 local function readHolders(name)
   local holders = readLockRequests(name, 'held')
   local entry = entries(queuePrefix(name, 'waiting'), 1)[1]

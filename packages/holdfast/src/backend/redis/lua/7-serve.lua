@@ -1,5 +1,6 @@
--- Answers one request; `database/protocol.ts` has the types. The answer is null for a session that has ended, and false
--- if the client must ask again, because due work has used up this call.
+-- Handles one request. See `database/protocol.ts` for the types. The response is null if the
+-- session is gone. It's false if maintenance used up this call's budget, in which case the client
+-- must resend the request.
 
 local function readStatus()
   return format('{"backendId":%s,"epoch":"%s","lastToken":%d}', quote(meta.backendId), meta.epoch, meta.lastToken)
@@ -15,7 +16,8 @@ local function dispatch(kind, id)
   local session = id and load('s' .. id)
   if kind == 'renew' then
     if not isLive(session) then return end
-    -- After an unnoticed loss, the session may lack a lock request or a release that its client has had confirmed.
+    -- After undetected data loss, the session may be missing a request or release that we
+    -- acknowledged.
     if (loadValues('b' .. id) or 0) < (request.lastBatch or 0) then return end
     renew(id, session)
     return '{"notices":[]}'
@@ -48,8 +50,8 @@ local response = dispatch(request.type, request.session) or 'null'
 saveGate()
 writeEntries()
 writeRows()
--- PUBLISH may fail, for example if the user has lost the right to channels. That is ignored, because receivers also
--- poll.
+-- PUBLISH can fail, for example if the user lost its channel permissions. That's safe to ignore,
+-- because receivers also poll.
 for _, message in ipairs(messages) do redis.pcall('PUBLISH', message[1], message[2]) end
 return format('{"response":%s,"dueMs":%s,"seen":{"backendId":%s,"epoch":"%s","token":%d,"atMs":%d%s}%s}', response,
   meta.dueAt and format('%d', math.max(meta.dueAt - now, 0)) or 'null', quote(meta.backendId), meta.epoch, meta.lastToken,

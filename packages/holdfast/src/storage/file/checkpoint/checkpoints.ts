@@ -1,7 +1,7 @@
 /**
- * Writes the checkpoints of one owner. Each goes into a spare file, and the previous checkpoint becomes the spare
- * file for the next one. Disk space for both is reserved before the table grows. So a checkpoint is possible on a
- * full disk, and the journal can always be truncated.
+ * Writes checkpoints for one owner. Each checkpoint is written to a spare file, and the previous
+ * checkpoint becomes the next spare. We reserve disk space in both files before the table grows, so
+ * we can checkpoint and truncate the journal even on a full disk.
  */
 import { statSync } from 'node:fs';
 import { type FileHandle, open, rm } from 'node:fs/promises';
@@ -18,7 +18,7 @@ import type { AreFormerOwnersGone } from '../take-directory.ts';
 import { type CheckpointStart, checkpointBytes, type Pace, writeCheckpoint } from './format.ts';
 import { SpareFile } from './spare-file.ts';
 
-/** Space that is kept after a table has shrunk, so that it is not freed and reserved again and again. */
+/** Extra space to keep after a table shrinks, to avoid repeatedly freeing and reserving it. */
 const SPARE_BYTES = 2 ** 25;
 
 export class Checkpoints {
@@ -28,7 +28,7 @@ export class Checkpoints {
   /** The newest checkpoint and the spare file are at least this large. */
   #reservedBytes = 0;
   #isFilling = false;
-  /** Extends, shortens and renames the files, one at a time. */
+  /** Serializes operations that extend, truncate, or rename the files. */
   readonly #resizing = new SerialQueue();
   readonly #closed = new AbortController();
 
@@ -38,39 +38,39 @@ export class Checkpoints {
     this.#spare = new SpareFile(directory, ownership, areFormerOwnersGone);
   }
 
-  /** Takes over the spare file of a former owner. From then on, that owner cannot publish a checkpoint. */
+  /** Takes over a previous owner's spare file, which stops it from publishing a checkpoint. */
   async adoptSpare(): Promise<void> {
     await this.#spare.adopt();
   }
 
-  /** Creates the spare file if there is none, and makes it as large as the newest checkpoint. */
+  /** Creates the spare file if needed, and grows it to the size of the newest checkpoint. */
   async prepareSpare(): Promise<void> {
     await this.#recycle();
     this.#fillSpare();
   }
 
-  /** Stops the work on the files. The next owner can use them as they are. */
+  /** Aborts pending file operations, leaving the files in a state that the next owner can use. */
   async close(): Promise<void> {
     this.#closed.abort();
     await this.#resizing.next(async () => {});
   }
 
-  /** The spare file is being extended to the size of the newest checkpoint. A large file takes seconds. */
+  /** Whether the spare file is still being grown, which takes seconds for a large checkpoint. */
   get isFilling(): boolean {
     return this.#isFilling;
   }
 
   /**
-   * Whether enough disk space is reserved for checkpoints of a table of this size. While the spare file is being
-   * filled, this is assumed, because commits would otherwise wait for it.
+   * Returns whether there's enough reserved space to checkpoint a table of this size. While the
+   * spare file is being grown, we assume that there is, so that commits don't have to wait.
    */
   hasRoomFor(recordBytes: number): boolean {
     return this.#isFilling || this.#reservedBytes >= checkpointBytes(recordBytes);
   }
 
   /**
-   * Reserves disk space for a table of this size, by adding zeros to the ends of both files. This is safe
-   * while a checkpoint is being written. Throws `ENOSPC`.
+   * Reserves disk space for a table of this size by appending zeros to both files. It's safe to
+   * call while a checkpoint is being written. Throws `ENOSPC` if the disk is full.
    */
   reserve(recordBytes: number): Promise<void> {
     return this.#resizing.next(() => this.#reserve(recordBytes));
@@ -82,8 +82,8 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // While the spare file is open, it has its draft name. That tells a successor not to reuse the
-      // checkpoint, which is open too; see `#recycle`.
+      // The spare file has its draft name while it's open. That tells a successor not to reuse the
+      // checkpoint, which we also have open. See `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);
@@ -97,7 +97,7 @@ export class Checkpoints {
     }
   }
 
-  /** Writes a checkpoint and removes older ones. Throws after a takeover. */
+  /** Writes a checkpoint and removes older ones. Throws if another process has taken over. */
   async write(table: OrderedTable, start: CheckpointStart, pace?: Pace): Promise<void> {
     const directoryId = readDirectoryId(this.#directory);
     const file = await this.#resizing.next(() =>
@@ -106,7 +106,7 @@ export class Checkpoints {
     try {
       await writeCheckpoint(file, table, start, { directoryId, signal: this.#closed.signal, pace });
     } catch (error) {
-      // The fault may be in the blocks of this file only, so the next checkpoint gets a new one.
+      // The failure may be limited to this file's disk blocks, so use a fresh file next time.
       const isFault = !isNoSpace(error) && !this.#closed.signal.aborted;
       await this.#resizing.next(async () => {
         if (isFault) {
@@ -136,8 +136,8 @@ export class Checkpoints {
   }
 
   /**
-   * Opens the spare file and extends it to hold the whole checkpoint. `reserve` can then append to the file
-   * while the checkpoint is written.
+   * Opens the spare file and extends it to fit the whole checkpoint up front, so that `reserve` can
+   * safely append to it during the write.
    */
   async #openSpare(bytes: number): Promise<FileHandle> {
     const file = await this.#spare.open();
@@ -151,7 +151,7 @@ export class Checkpoints {
     }
   }
 
-  /** Frees disk space after the table has become much smaller. */
+  /** Frees disk space if the table has shrunk a lot. */
   async #shrink(file: FileHandle, neededBytes: number): Promise<void> {
     const bytes = 2 * neededBytes + SPARE_BYTES;
     if ((await file.stat()).size < 2 * bytes) return;
@@ -159,13 +159,13 @@ export class Checkpoints {
     this.#reservedBytes = Math.min(this.#reservedBytes, bytes);
   }
 
-  /** Turns the checkpoint before the newest one into the spare file, and removes older ones. */
+  /** Turns the second-newest checkpoint into the spare file, and removes older ones. */
   async #recycle(): Promise<void> {
     const superfluous = this.#own().slice(0, -1);
     const last = superfluous.at(-1);
     for (const name of superfluous) {
       const path = join(this.#directory, checkpointFile(name));
-      // A former owner that was stopped within `reserve` could still extend the checkpoint.
+      // A previous owner that was paused inside `reserve` could still extend the checkpoint.
       const isClosed = name.term === this.#ownership.term || !(await this.#spare.isOpenElsewhere());
       if (name === last && isClosed) await this.#spare.replaceBy(checkpointFile(name));
       else await rm(path, { force: true });
@@ -173,8 +173,9 @@ export class Checkpoints {
   }
 
   /**
-   * Makes the spare file as large as the newest checkpoint, and creates it if necessary. Does not wait for the
-   * end, because a large file takes seconds. If the disk has no space for it, `reserve` tries again.
+   * Grows the spare file to the size of the newest checkpoint, creating it if needed. This runs in
+   * the background, because a large file takes seconds. If the disk is full, `reserve` retries
+   * later.
    */
   #fillSpare(): void {
     const { size } = statSync(this.#newestPath());
@@ -200,12 +201,15 @@ export class Checkpoints {
     }
   }
 
-  /** Writes zeros, so that the file system allocates the blocks. Without `synced`, a power cut may free them again. */
+  /**
+   * Writes zeros to make the file system allocate blocks. Unless `synced` is set, a power failure
+   * may undo the allocation.
+   */
   async #extend(file: FileHandle, from: number, to: number, options?: ZerosOptions): Promise<void> {
     try {
       await writeZeros(file, from, to, { ...options, signal: this.#closed.signal });
     } catch (error) {
-      // Leaves the rest of the disk to other programs.
+      // Give back the partial allocation, so other programs can use the remaining space.
       await file.truncate(from);
       throw error;
     }
@@ -215,7 +219,7 @@ export class Checkpoints {
     return join(this.#directory, checkpointFile(this.#own().at(-1)!));
   }
 
-  /** The checkpoints up to this term, without those of a successor that has taken over meanwhile. */
+  /** Lists checkpoints up to our own term, excluding any written by a successor. */
   #own(): CheckpointName[] {
     return checkpointsIn(this.#directory).filter(({ term }) => term <= this.#ownership.term);
   }

@@ -1,13 +1,15 @@
 /**
- * A checkpoint is the whole table in one file: a head, chunks of records in key order, an empty chunk and an end. The
- * record heap uses loaded chunks as they are. Each checksum continues the one before. The file may be longer; the
- * rest is reserved disk space.
+ * The checkpoint format. A checkpoint stores the whole table in one file: a head, chunks of records
+ * in key order, an empty chunk, and an end marker. Checksums are chained, and the record heap uses
+ * loaded chunks directly without copying. Anything after the end marker is reserved disk space.
  *
- *   head   magic and version (4) · position: term (6), sequence (6), sum (4) · next segment: term (6),
- *          number (6), whether it is pending, plus twice the index of the table's format (1) ·
- *          bytes of all records (6) · checksum (4)
+ * Field sizes are in bytes:
+ *
+ *   head   magic and version (4) · position: term (6), sequence (6), checksum (4) ·
+ *          next segment: term (6), number (6) · pending flag + 2 × table format index (1) ·
+ *          total record size (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
- *   end    id of the directory, or 0 in a new store (4) · checksum (4)
+ *   end    directory ID, or 0 in a new store (4) · checksum (4)
  */
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
@@ -23,13 +25,13 @@ import { type CheckpointName, checkpointFile, checkpointsIn } from '../files.ts'
 import { FORMAT_NAMES, type FormatName } from '../format.ts';
 import type { JournalStart } from '../journal/recovery.ts';
 
-/** "Hfc". The lowest byte is the version of the format. */
+/** "Hfc", with the low byte reserved for the format version. */
 const MAGIC = 0x48666300;
 const VERSION = 1;
 const HEAD_BYTES = 43;
 const HEAD_SUM_AT = HEAD_BYTES - 4;
 const CHUNK_HEAD = 8;
-/** The file is synced at this interval, so that the sync of a journal batch never waits for the whole checkpoint. */
+/** Sync after this many bytes, so a journal sync never has to wait for the whole checkpoint. */
 const SYNC_BYTES = 2 ** 22;
 
 export interface CheckpointStart extends JournalStart {
@@ -38,11 +40,11 @@ export interface CheckpointStart extends JournalStart {
 }
 
 export interface CheckpointHead extends CheckpointStart {
-  /** Size of all records in memory. */
+  /** Total in-memory size of the records. */
   readonly bytes: number;
 }
 
-/** The disk space that a checkpoint needs for records of this size. */
+/** Returns the disk space needed to checkpoint this many bytes of records. */
 export function checkpointBytes(recordBytes: number): number {
   return recordBytes + (Math.ceil(recordBytes / (CHUNK_BYTES / 2)) + 3) * CHUNK_HEAD + HEAD_BYTES;
 }
@@ -95,10 +97,10 @@ export interface CheckpointOptions {
   readonly pace?: Pace | undefined;
 }
 
-/** Called after each chunk with the part of the table that is written, from 0 to 1. */
+/** Called after each chunk with the fraction of the table written so far, from 0 to 1. */
 export type Pace = (part: number) => { readonly isBehind: boolean };
 
-/** Writes a checkpoint from the beginning of the file. The table must not change meanwhile. */
+/** Writes a checkpoint at the start of the file. The table must not change during the write. */
 export async function writeCheckpoint(
   file: FileHandle,
   table: OrderedTable,
@@ -108,7 +110,7 @@ export async function writeCheckpoint(
   const { recordBytes } = table;
   let [written, synced, isBehind] = [0, 0, false];
   const head = encodeHead({ ...start, bytes: recordBytes });
-  // `writeFile` of an open file continues at the current position.
+  // On an open file handle, `writeFile` continues from the current position.
   await file.writeFile(head);
   let sum = getUint32(head, HEAD_SUM_AT);
   for (const chunk of table.chunks(CHUNK_HEAD)) {
@@ -116,8 +118,8 @@ export async function writeCheckpoint(
     putUint32(chunk, 0, chunk.length - CHUNK_HEAD);
     sum = crc32(chunk.subarray(CHUNK_HEAD), sum);
     putUint32(chunk, 4, sum);
-    // Each `await` lets another batch of commits run. So a checkpoint that is behind writes synchronously,
-    // and yields only for its syncs.
+    // Every `await` lets another batch of commits run. If the checkpoint is falling behind, catch
+    // up by writing synchronously and only yielding for syncs.
     if (isBehind) writeFileSync(file.fd, chunk);
     else await file.writeFile(chunk).then(() => endOfTurn());
     written += chunk.length - CHUNK_HEAD;
@@ -139,7 +141,7 @@ function encodeEnd(sum: number, directoryId: number): Bytes {
   return end;
 }
 
-/** Reads and verifies a checkpoint. `ensureFits` is called first, with the memory that the records need. */
+/** Reads and verifies a checkpoint. First calls `ensureFits` with the memory that it will need. */
 export async function loadCheckpoint(
   directory: string,
   name: CheckpointName,
@@ -155,7 +157,7 @@ export async function loadCheckpoint(
     for (;;) {
       const chunkHead = readExactly(fd, CHUNK_HEAD, name);
       const length = getUint32(chunkHead, 0);
-      // A damaged length must not cause an allocation without bounds.
+      // Don't let a corrupt length trigger an unbounded allocation.
       if (length > head.bytes) throw damagedFile(checkpointFile(name));
       const records = readExactly(fd, length, name);
       if (length > 0) sum = crc32(records, sum);
@@ -174,7 +176,10 @@ export async function loadCheckpoint(
   }
 }
 
-/** The format of a store, which may be in use. `undefined` if it cannot be read; loading the store then says why. */
+/**
+ * Returns a store's format, even while the store is in use. Returns `undefined` if it can't be
+ * read, in which case loading the store will report the reason.
+ */
 export function readFormatName(directory: string): FormatName | undefined {
   try {
     const name = checkpointsIn(directory).at(-1);

@@ -1,6 +1,7 @@
 /**
- * Reserved disk space for the next checkpoint. The file has a draft name for as long as its process has it open. So a
- * successor can tell when it is closed and safe to reuse, even if that process is merely paused and resumes later.
+ * The file that reserves disk space for the next checkpoint. It's renamed to a draft name whenever
+ * its process has it open. That lets a successor tell when the file is closed and safe to reuse,
+ * even if the previous owner is only paused and later resumes.
  */
 import { constants, existsSync, readdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
@@ -18,7 +19,7 @@ export class SpareFile {
   readonly #areFormerOwnersGone: AreFormerOwnersGone;
   readonly #path: string;
   readonly #draft: string;
-  /** How many times the file is open. */
+  /** The number of open handles. */
   #openings = 0;
 
   constructor(directory: string, ownership: OwnerCheck, areFormerOwnersGone: AreFormerOwnersGone) {
@@ -34,8 +35,8 @@ export class SpareFile {
   }
 
   /**
-   * Takes over the files of former owners, and keeps the largest. A file that may still be open is renamed,
-   * so that its owner cannot publish a checkpoint, and is kept until that owner has ended.
+   * Takes over previous owners' spare files, and keeps the largest. If a file may still be open, we
+   * rename it so that its owner can't publish a checkpoint, and leave it until that owner exits.
    */
   async adopt(): Promise<void> {
     const areClosed = await this.#areFormerOwnersGone();
@@ -47,7 +48,7 @@ export class SpareFile {
     }
   }
 
-  /** Whether a former owner may still be running with its spare file open. */
+  /** Returns whether a previous owner may still be running with its spare file open. */
   async isOpenElsewhere(): Promise<boolean> {
     const mayBeOpen = this.#formerFiles().some((file) => file.mayBeOpen);
     return mayBeOpen && !(await this.#areFormerOwnersGone());
@@ -61,12 +62,15 @@ export class SpareFile {
     });
   }
 
-  /** Renames another file to be the spare one. */
+  /** Makes another file the spare by renaming it. */
   async replaceBy(name: string): Promise<void> {
     await this.#rename(name, spareFile(this.#ownership.term));
   }
 
-  /** Creates the file if it is missing. After a takeover it throws: the name may belong to a new store at this path. */
+  /**
+   * Opens the file, creating it if needed. Throws after a takeover, because the same file name may
+   * now belong to a new store at this path.
+   */
   async open(): Promise<FileHandle> {
     this.#ownership.ensureOwned();
     this.#openings++;
@@ -95,7 +99,7 @@ export class SpareFile {
     if (isLast) await renameIfPresent(this.#draft, this.#path);
   }
 
-  /** Closes the file, and gives it its name as a checkpoint. Fails if a successor has taken it. */
+  /** Closes the file and renames it to a checkpoint. Fails if a successor has taken it. */
   async publish(file: FileHandle, name: string): Promise<void> {
     this.#openings--;
     await file.close();
@@ -106,7 +110,7 @@ export class SpareFile {
     for (const path of [this.#path, this.#draft]) await rm(path, { force: true }).catch(() => {});
   }
 
-  /** -1 if the file is missing. */
+  /** Returns -1 if the file is missing. */
   #size(name: string): number {
     return statSync(join(this.#directory, name), { throwIfNoEntry: false })?.size ?? -1;
   }
@@ -116,7 +120,7 @@ export class SpareFile {
   }
 }
 
-/** The file may be missing because a successor has taken it. */
+/** Ignores a missing file, since a successor may have taken it. */
 async function renameIfPresent(from: string, to: string): Promise<void> {
   try {
     await rename(from, to);

@@ -1,6 +1,6 @@
 /**
- * A batch of commits that become durable with one write. Changes are applied to the table at once, and encoded
- * for the journal.
+ * A group of commits that are made durable with a single write. Each change is applied to the table
+ * immediately, and also encoded for the journal.
  */
 import type { Bytes } from '../../../base/bytes.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
@@ -11,7 +11,7 @@ import { encodedBytes, writeLog, writePut, writeRemove, writeRemoveRange } from 
 import { BATCH_HEAD } from './format.ts';
 
 const BUFFER_BYTES = 2 ** 16;
-/** Larger buffers are not used again. */
+/** Buffers larger than this aren't reused. */
 const BUFFER_BYTES_KEPT = 2 ** 22;
 
 export interface PendingCommit {
@@ -40,7 +40,7 @@ export class Batch implements Table {
     this.before = table.savepoint();
   }
 
-  /** Space for the head of the batch, and then the changes. */
+  /** The encoded changes, preceded by space for the batch header. */
   get bytes(): Bytes {
     return this.#buffer;
   }
@@ -53,7 +53,7 @@ export class Batch implements Table {
     return this.#length === BATCH_HEAD;
   }
 
-  /** The buffer for another batch, once this one is durable. */
+  /** The buffer, if it can be reused once this batch is durable. */
   get reusable(): Bytes | undefined {
     return this.#buffer.length <= BUFFER_BYTES_KEPT ? this.#buffer : undefined;
   }

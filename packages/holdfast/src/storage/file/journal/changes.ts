@@ -1,11 +1,11 @@
 /**
- * Encodes the changes of a batch for the journal, and applies them when the journal is replayed.
+ * Encodes a batch's changes for the journal, and applies them during replay. Each change is:
  *
- *   kind (1 byte) · length of the key (3) · length of the value (4) · key · value
+ *   kind (1 byte) · key length (3) · value length (4) · key · value
  *
- * A server's table has the live keys, and a log record for each revision (see `LogEncoding`). A log record
- * lists the changes of live keys in its revision. The journal stores only the number of these changes,
- * because the replay has just applied them and can rebuild the record.
+ * In addition to its live keys, a server's table has a log record for each revision that lists
+ * which keys changed (see `LogEncoding`). For a log record, the journal only stores the number of
+ * changes. Replay has just applied those changes, so it can rebuild the record from them.
  */
 import { writeBytes } from '../../../base/allocate.ts';
 import { type Bytes, getUint32, putUint32 } from '../../../base/bytes.ts';
@@ -20,12 +20,12 @@ const REMOVE = 2;
 /** Removes a range of keys. The value is the end of the range. */
 const REMOVE_RANGE = 3;
 /**
- * A log record. The replay builds it from the preceding changes of live keys. Their count is stored in
- * place of the length of the value.
+ * A log record, which replay rebuilds from the preceding changes to live keys. The value length
+ * field holds the number of changes.
  */
 const LOG = 4;
 
-/** An upper bound for the encoded size of a change. */
+/** Returns an upper bound on a change's encoded size. */
 export function encodedBytes(key: Bytes, value: Bytes | undefined): number {
   return CHANGE_HEAD + key.length + (value?.length ?? 0);
 }
@@ -82,5 +82,5 @@ export function applyChanges(table: Table, changes: Bytes, log: LogEncoding | un
 }
 
 function unreadable(): HoldfastError {
-  return new HoldfastError('corrupt', 'a batch in the journal cannot be decoded');
+  return new HoldfastError('corrupt', "A batch in the store's journal can't be decoded.");
 }

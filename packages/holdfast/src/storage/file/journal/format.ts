@@ -1,18 +1,19 @@
 /**
- * A batch of changes in the journal: a head of 52 bytes, then the changes, in disk sectors of its own.
+ * The journal's batch format. Each batch starts on a new disk sector, with a 52-byte header
+ * followed by the changes. Header field sizes are in bytes:
  *
- *   checksum of all that follows (4) · magic and version (4) · length of the changes (4) ·
- *   term of the owner (6) · sequence number (6) · term (6), checksum (4) of the batch before ·
- *   whether the journal goes on in the next segment (1) · size of this segment (4) ·
- *   number of blank sectors in this batch (4) · unused (1) · salt of the owner (4) · checksum of the head
- *   since the magic (4)
+ *   checksum of everything after it (4) · magic and version (4) · length of the changes (4) ·
+ *   owner's term (6) · sequence number (6) · previous batch's term (6) and checksum (4) ·
+ *   last-in-segment flag (1) · segment size (4) · blank sectors in this batch (4) · unused (1) ·
+ *   owner's salt (4) · checksum of the header, starting at the magic (4)
  *
- * A disk writes each sector atomically, and a segment is zeroed before it is used. So a batch that a crash has
- * torn has more blank sectors than its head says. Every other batch with a wrong checksum is damaged. A segment
- * that is shorter than its batches say has been truncated.
+ * Disks write each sector atomically, and segments are zeroed before use. A batch torn by a crash
+ * therefore has more blank sectors than its header says, and any other checksum mismatch is
+ * corruption. A segment that's smaller than the size recorded in its batches was truncated.
  *
- * A client may store a copy of a batch as a value. In the remains of a torn batch it would look like a later
- * batch. The salt tells them apart: it is random, and clients cannot know it.
+ * A client could store a copy of a batch as a value, and in the remains of a torn batch, that value
+ * would look like a later batch. The salt prevents this, because it's random and hidden from
+ * clients.
  */
 import { crc32 } from 'node:zlib';
 import { type Bytes, getUint32, getUint48, putUint32, putUint48 } from '../../../base/bytes.ts';
@@ -20,7 +21,7 @@ import { storeTooNew } from '../errors.ts';
 
 export const SECTOR_BYTES = 512;
 export const BATCH_HEAD = 52;
-/** "Hfj". The lowest byte is the version of the format. */
+/** "Hfj", with the low byte reserved for the format version. */
 const MAGIC = 0x48666a00;
 const VERSION = 1;
 const SEGMENT_BYTES_AT = 35;
@@ -28,7 +29,7 @@ const BLANKS_AT = 39;
 const SALT_AT = 44;
 const HEAD_SUM_AT = 48;
 
-/** A position in the history of the store, given by its last batch. */
+/** A point in the store's history, identified by the last batch up to that point. */
 export interface Position {
   readonly term: number;
   readonly sequence: number;
@@ -52,7 +53,7 @@ export interface BatchHeadOptions
   readonly isLast: boolean;
 }
 
-/** Writes the head of a batch. Its changes are in the buffer already, from `BATCH_HEAD` to `length`. */
+/** Writes a batch's header. The changes must already be at offsets `BATCH_HEAD` to `length`. */
 export function writeBatchHead(
   buffer: Bytes,
   length: number,
@@ -79,7 +80,7 @@ export function roundToSectors(length: number): number {
   return Math.ceil(length / SECTOR_BYTES) * SECTOR_BYTES;
 }
 
-/** Decodes the batch at `at`; `undefined` if there is none, or if its checksum is wrong. */
+/** Decodes the batch at `at`. Returns `undefined` if there isn't one or its checksum is wrong. */
 export function decodeBatch(file: Bytes, at: number): JournalBatch | undefined {
   if (at + BATCH_HEAD > file.length) return undefined;
   const magic = getUint32(file, at + 4);
@@ -106,9 +107,10 @@ export function decodeBatch(file: Bytes, at: number): JournalBatch | undefined {
 }
 
 /**
- * Whether the journal ends at `at`, either cleanly or with a batch that a crash has torn. `salt` is the
- * salt of the preceding batches. Without it, `at` is the place of the owner's first batch. That batch is
- * one sector and cannot be torn, so the rest of the file must be blank.
+ * Returns whether the journal ends at `at`, either cleanly or with a batch torn by a crash.
+ *
+ * `salt` comes from the preceding batches. Omit it if `at` is where the owner's first batch would
+ * be. That batch fits in one sector and can't be torn, so the rest of the file must be blank.
  */
 export function isTornEnd(file: Bytes, at: number, salt?: number): boolean {
   if (salt === undefined) return isBlank(file, at);
@@ -117,13 +119,13 @@ export function isTornEnd(file: Bytes, at: number, salt?: number): boolean {
   const end = hasHead ? at + BATCH_HEAD + getUint32(file, at + 8) : at;
   const paddedEnd = at + roundToSectors(end - at);
   for (let next = paddedEnd; next < file.length; next += SECTOR_BYTES) {
-    // Checks the salt first, so that a value of a client is never decoded as a batch.
+    // Check the salt first, so that we never decode a client's value as a batch.
     if (getUint32(file, next + SALT_AT) === salt && decodeBatch(file, next)) return false;
   }
   if (!hasHead) return true;
-  // The batch was longer than the rest of the segment, and the crash came before the file had grown.
+  // The batch overflowed the segment, and the crash happened before the file grew to fit it.
   if (end > file.length) return file.length >= getUint32(file, at + SEGMENT_BYTES_AT);
-  // A crash loses whole sectors. Zeros beside other bytes in the last sector are damage.
+  // A crash only loses whole sectors, so a partly zeroed last sector counts as corruption.
   return countBlank(file, at + SECTOR_BYTES, paddedEnd) > getUint32(file, at + BLANKS_AT);
 }
 
@@ -142,7 +144,7 @@ function countBlank(bytes: Bytes, from: number, to: number): number {
 export function isBlank(bytes: Bytes, from = 0, to: number = bytes.length): boolean {
   const end = Math.min(to, bytes.length);
   if (from >= end || bytes[from] !== 0) return from >= end;
-  // The first byte is zero, so all are zero if each equals the next. A loop would delay a takeover by 14 ms
-  // for each blank segment.
+  // The first byte is zero, so they're all zero if each byte equals the next. A JavaScript loop
+  // would add 14 ms to a takeover for each blank segment.
   return Buffer.compare(bytes.subarray(from, end - 1), bytes.subarray(from + 1, end)) === 0;
 }

@@ -1,4 +1,4 @@
-/** The journal of one owner: one write and one sync make a batch durable. */
+/** One owner's write-ahead journal. Making a batch durable takes one write and one sync. */
 import { closeSync, fdatasyncSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Bytes } from '../../../base/bytes.ts';
@@ -29,18 +29,18 @@ import {
   takeReservedSegment,
 } from './segment.ts';
 
-/** Each segment is larger than the one before, up to this size, so that a busy store changes them rarely. */
+/** Segments double in size up to this limit, so that a busy store rarely has to switch. */
 const SEGMENT_BYTES_MAX = 2 ** 24;
 
 export interface JournalOptions extends SegmentOwner {
-  /** The directory as the user has named it. */
+  /** The directory path as the user provided it. */
   readonly path: string;
   /** A random number below 2^32; see `format.ts`. */
   readonly salt: number;
   /** Size of the first segment. */
   readonly segmentBytes: number;
   readonly segmentBytesMax?: number | undefined;
-  /** Other processes may take over while this one still has its files open. */
+  /** Whether another process may take over while this one still has its files open. */
   readonly isShared?: boolean;
   readonly areFormerOwnersGone: AreFormerOwnersGone;
 }
@@ -51,10 +51,10 @@ export class Journal {
   #segment: Segment;
   #next: Segment | undefined;
   #preparing: Promise<void> | undefined;
-  /** Settles when the segment for the next owner exists, or cannot be created. */
+  /** Settles once the next owner's segment is created, or creating it fails. */
   #reserving: Promise<void> | undefined;
   #end = 0;
-  /** Bytes of all batches since the journal was opened. */
+  /** Total bytes written since the journal was opened. */
   writtenBytes = 0;
 
   private constructor(options: JournalOptions, position: Position, segment: Segment) {
@@ -64,9 +64,9 @@ export class Journal {
   }
 
   /**
-   * Starts a journal that continues after `position`. Its first batch names that position and is durable when
-   * this resolves. From then on, batches that a former owner may still write are ignored. `old` is a superfluous
-   * segment, which is reused unless one is reserved.
+   * Starts a journal that continues from `position`. Its first batch records that position, and is
+   * durable by the time this resolves. From then on, recovery ignores any batches that a previous
+   * owner writes. `old` is an obsolete segment to reuse if no segment was reserved.
    */
   static async open(
     options: JournalOptions,
@@ -92,8 +92,8 @@ export class Journal {
   }
 
   /**
-   * Whether another program has deleted or replaced the current segment, or moved the directory away. Do
-   * not call this during `restart`.
+   * Whether another program deleted or replaced the current segment, or moved the directory. Don't
+   * read this during `restart`.
    */
   get isDeleted(): boolean {
     const { ino, dev } = this.#segment;
@@ -112,7 +112,7 @@ export class Journal {
     return this.#segment;
   }
 
-  /** The largest batch for which the current segment has space. */
+  /** The largest batch that still fits in the current segment. */
   get roomBytes(): number {
     // The last sector is reserved for the batch that points to the next segment.
     return this.#segment.bytes - this.#end - SECTOR_BYTES;
@@ -129,26 +129,28 @@ export class Journal {
     this.#end += bytes;
     this.writtenBytes += bytes;
     this.#position = position;
-    // Creates the next segment early: it is needed once the largest batch would not fit, and the thread pool may be busy.
+    // Create the next segment early, since the thread pool may be busy and we'll need the segment
+    // as soon as a maximum-size batch no longer fits.
     if (this.#end > this.#segment.bytes / 8) this.#prepare().catch(() => {});
     return fd;
   }
 
   /**
-   * Makes space for a batch of this size by changing to the next segment. No write or sync may be in progress.
-   * Throws `ENOSPC`.
+   * Switches to the next segment if a batch of this size wouldn't fit. Don't call this during a
+   * write or sync. Throws `ENOSPC` if the disk is full.
    */
   async makeRoom(bytes: number): Promise<void> {
     if (this.roomBytes >= bytes) return;
     await this.#prepare();
-    // If another store has replaced the directory at this path, the file that was just opened may belong to it.
+    // If another store replaced the directory, the file that we just opened may belong to it.
     this.#options.ownership.ensureOwned();
     const next = this.#next!;
     try {
       this.#writeEmpty(true);
       this.#begin(next);
     } catch (error) {
-      // Even `ENOSPC` is fatal here: the journal may already point to the next segment, so this one cannot be used.
+      // Even `ENOSPC` is fatal here. The current segment may already point to the next one, so we
+      // can't keep appending to it.
       throw storageFailed(error);
     }
   }
@@ -180,8 +182,8 @@ export class Journal {
   }
 
   /**
-   * Reuses the current segment as the next one, for a full disk. A checkpoint must contain all batches, and no
-   * write or sync may be in progress.
+   * Recycles the current segment as the next one when the disk is full. Every batch must already be
+   * in a checkpoint, and no write or sync may be in progress.
    */
   async restart(): Promise<void> {
     await this.#preparing?.catch(() => {});
@@ -189,7 +191,7 @@ export class Journal {
     this.#begin(this.#next ?? (await recycleSegment(directory, this.#segment, this.#nextName())));
   }
 
-  /** Reserves the segment with which the next owner begins its journal, if there is none. Throws `ENOSPC`. */
+  /** Reserves the next owner's first segment if needed. Throws `ENOSPC` if the disk is full. */
   reserve(): Promise<void> {
     const { segmentBytes, isShared } = this.#options;
     if (!isShared) return Promise.resolve();
@@ -200,9 +202,9 @@ export class Journal {
   }
 
   /**
-   * Removes the segments that a checkpoint has made superfluous. If no segment could be reserved for the
-   * next owner, the newest superfluous segment is reused for that. That segment stays untouched while a
-   * former owner may still write to it.
+   * Removes segments that a checkpoint has made obsolete. If we couldn't reserve a segment for the
+   * next owner, we recycle the newest obsolete one for that purpose, but only once no previous
+   * owner can still write to it.
    */
   async removeBefore(first: SegmentName): Promise<void> {
     const { directory, ownership, isShared, areFormerOwnersGone } = this.#options;

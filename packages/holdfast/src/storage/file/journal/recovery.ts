@@ -1,9 +1,10 @@
 /**
- * Replays the journal: all batches since a checkpoint, in order.
+ * Replays the journal's batches since the last checkpoint, in order.
  *
- * Each owner writes segments of its own term, and its first batch names the batch that it continues from. A
- * former owner that was stopped may write into its own segments later. So the history is traced back from the
- * newest term, and batches that no successor continued from are ignored. They were never acknowledged.
+ * Each owner writes its own segments, and its first batch records which batch it continues from. A
+ * paused owner may wake up and write more batches after it's been replaced, so we trace the history
+ * backward from the newest term. Batches that no successor continued from are ignored, which is
+ * safe because they were never acknowledged.
  */
 import { fdatasyncSync, fstatSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,16 +25,19 @@ import {
 /** The replay yields to the event loop after this many bytes. */
 const SLICE_BYTES = 2 ** 16;
 
-/** The place in the journal where a checkpoint ends. */
+/** The journal position where a checkpoint ends and replay begins. */
 export interface JournalStart {
   readonly position: Position;
   /** The first segment that may hold a later batch. */
   readonly segment: SegmentName;
-  /** The segment is created after the checkpoint (new store, restore, full disk), so it may be missing. */
+  /**
+   * Whether the segment may be missing because it's created after the checkpoint. This happens for
+   * a new store, a restore, or a full disk.
+   */
   readonly isSegmentPending?: boolean;
 }
 
-/** The start for a checkpoint that an owner writes before it has a journal. */
+/** Returns the `JournalStart` for a checkpoint written before its owner has a journal. */
 export function startWithoutJournal(term: number, position: Position): JournalStart {
   return { position, segment: { term, number: 1 }, isSegmentPending: true };
 }
@@ -41,17 +45,17 @@ export function startWithoutJournal(term: number, position: Position): JournalSt
 export interface Recovered {
   readonly position: Position;
   readonly batches: number;
-  /** The space that these batches take in the journal. */
+  /** The total size of those batches in the journal. */
   readonly bytes: number;
   /** The term of the newest owner that has written a batch. */
   readonly term: number;
-  /** The last batch and its place; `undefined` if there is none after the checkpoint. */
+  /** The last batch and its location, or `undefined` if there are none after the checkpoint. */
   readonly last:
     | { readonly segment: SegmentName; readonly at: number; readonly bytes: Bytes }
     | undefined;
 }
 
-/** The changes that `apply` gets are valid only during the call. */
+/** Replays the journal. The bytes passed to `apply` are only valid during that call. */
 export function recover(
   directory: string,
   start: JournalStart,
@@ -61,8 +65,8 @@ export function recover(
 }
 
 /**
- * Writes and syncs the last batch again. After a failed sync it may be in the page cache only, and everything
- * that follows depends on it.
+ * Rewrites and syncs the last batch. If its original sync failed, it may exist only in the page
+ * cache, and everything that we write next depends on it.
  */
 export function rewriteLastBatch(directory: string, { last }: Recovered): void {
   if (!last) return;
@@ -72,11 +76,11 @@ export function rewriteLastBatch(directory: string, { last }: Recovered): void {
   });
 }
 
-/** The batches of one owner that belong to the history. */
+/** The range of one owner's batches that's part of the store's history. */
 interface TermRange {
   readonly term: number;
   readonly firstSegment: number;
-  /** The batch that the next owner continued from; `undefined` for the newest owner. */
+  /** The batch that the next owner continued from, or `undefined` for the newest owner. */
   readonly end: Position | undefined;
 }
 
@@ -90,7 +94,7 @@ class Recovery {
   #bytes = 0;
   #buffer = new Uint8Array(0);
   #last: Recovered['last'];
-  /** The salt of the owner whose batches are being read; `undefined` before its first batch. */
+  /** The salt for the term being replayed, or `undefined` before its first batch. */
   #salt: number | undefined;
 
   constructor(directory: string, start: JournalStart, apply: (changes: Bytes) => void) {
@@ -109,7 +113,9 @@ class Recovery {
     return { ...replayed, position: this.#position, term, last: this.#last };
   }
 
-  /** Traces the history from the newest owner back to the checkpoint. The oldest range comes first. */
+  /**
+   * Traces the history from the newest owner back to the checkpoint. Returns ranges oldest first.
+   */
   #findRanges(): TermRange[] {
     const { position, segment, isSegmentPending } = this.#start;
     const ranges: TermRange[] = [];
@@ -125,7 +131,7 @@ class Recovery {
       term = end.term;
     }
     if (term < segment.term) throw mixedFiles(this.#directory);
-    // The process ended between the checkpoint and the creation of the segment.
+    // The process exited after writing the checkpoint but before creating the segment.
     if (!end && isSegmentPending && !this.#has(segment)) return [];
     return [{ term, firstSegment: segment.number, end }, ...ranges];
   }
@@ -144,8 +150,8 @@ class Recovery {
   }
 
   /**
-   * The first batch of an owner, which names the batch that it continues from. If its segment is missing, a
-   * newer checkpoint had replaced the segment, and that checkpoint is missing, too.
+   * Returns an owner's first batch, which records the batch that it continues from. If that segment
+   * is missing, a newer checkpoint must have replaced it, so we report the checkpoint as missing.
    */
   #firstBatchOf(term: number): JournalBatch | undefined {
     const name = { term, number: 1 };
@@ -169,13 +175,13 @@ class Recovery {
       next = { term, number: name.number + 1 };
       if (!this.#has(name)) throw missingFile(segmentFile(name));
     } while (await this.#replaySegment(name, end));
-    // The owner creates its next segment in advance. It must be empty.
+    // Owners create their next segment in advance, so it may exist, but it must be empty.
     if (!end && this.#has(next) && this.#firstBatchIn(next, this.#salt))
       throw damagedFile(segmentFile(name));
     if (end && !isSame(end, this.#position)) throw damagedFile(segmentFile(name));
   }
 
-  /** Returns whether the journal continues in the next segment of this owner. */
+  /** Replays a segment, and returns whether the journal continues in the same owner's next one. */
   async #replaySegment(name: SegmentName, end: Position | undefined): Promise<boolean> {
     const file = this.#read(name);
     const { position: start } = this.#start;
@@ -203,7 +209,7 @@ class Recovery {
       await endOfTurn();
       sliceEnd = at + SLICE_BYTES;
     }
-    // The checkpoint contains a later batch of this segment. The segment lacks it, so it is an older copy.
+    // The checkpoint includes a batch that's missing from this segment, so the segment is stale.
     if (last < start.sequence) throw olderFiles(this.#directory);
     return false;
   }
@@ -217,14 +223,17 @@ class Recovery {
     this.#last = { segment, at, bytes };
   }
 
-  /** The result is valid until the next call. The buffer is reused, because allocating it costs more than the read. */
+  /**
+   * Reads a segment into a shared buffer, so the result is only valid until the next call.
+   * Allocating a new buffer would cost more than the read itself.
+   */
   #read(name: SegmentName): Bytes {
     this.#last &&= { ...this.#last, bytes: this.#last.bytes.slice() };
     return withFile(join(this.#directory, segmentFile(name)), 'r', (fd) => {
       const { size } = fstatSync(fd);
       if (size > this.#buffer.length) this.#buffer = new Uint8Array(size);
       const file = this.#buffer.subarray(0, size);
-      // A segment gets its name when it is complete, so an empty one was truncated.
+      // Segments only get their final name once they're complete, so an empty one was truncated.
       if (size === 0 || !readFully(fd, file)) throw truncatedFile(segmentFile(name));
       return file;
     });

@@ -1,6 +1,7 @@
 /**
- * Segments of the journal. Each is a file of zeros that batches are written into. Its disk blocks are allocated
- * in advance, so a sync writes data and no metadata, and a write cannot fail on a full disk.
+ * Journal segments. Each starts as a zero-filled file that batches then overwrite. Because its disk
+ * blocks are preallocated, a sync doesn't have to write metadata, and a write can't fail on a full
+ * disk.
  */
 import { constants, existsSync, fstatSync, openSync, type Stats } from 'node:fs';
 import { type FileHandle, open, readFile, rename, rm, statfs } from 'node:fs/promises';
@@ -12,11 +13,14 @@ import type { OwnerCheck } from '../owner.ts';
 import { isBlank, SECTOR_BYTES } from './format.ts';
 
 /**
- * The size of the writes that zero a segment. Linux caches a file in pieces as large as the writes that created
- * it, and each later write and sync scans its whole piece. Pieces of 1 MiB would add 11 µs to each batch.
+ * The write size for zeroing a segment. Linux caches a file in pieces as large as the writes that
+ * created it, and every later write and sync scans a whole piece. With 1 MiB pieces, each batch
+ * would take 11 µs longer.
  */
 const SEGMENT_PIECE_BYTES = 2 ** 16;
-/** Bytes written between two syncs. Shorter steps take more time in total, and longer ones delay the sync of a batch. */
+/**
+ * Bytes to write between syncs. Smaller steps are slower overall, and larger ones delay batches.
+ */
 const STEP_BYTES = 2 ** 20;
 const ZEROS = new Uint8Array(STEP_BYTES);
 
@@ -36,7 +40,7 @@ function openSegment(directory: string, name: SegmentName): Segment {
   return { ...name, fd, bytes: size, ino, dev };
 }
 
-/** Creates a segment. It gets its name when it is complete and durable. */
+/** Creates a segment. It only gets its final name once it's complete and durable. */
 export async function createSegment(
   owner: SegmentOwner,
   number: number,
@@ -47,8 +51,9 @@ export async function createSegment(
 }
 
 /**
- * Creates a closed, empty segment for the next owner. On a full disk that owner cannot reuse the other
- * files, because this process may merely be paused, and may write to them later.
+ * Creates a closed, empty segment for the next owner to use even if the disk is full. That owner
+ * can't reuse our other files, because this process may only be paused and could write to them
+ * later.
  */
 export async function reserveSegment(owner: SegmentOwner, bytes: number): Promise<void> {
   if (hasReservedSegment(owner.directory)) return;
@@ -60,7 +65,9 @@ export function hasReservedSegment(directory: string): boolean {
   return existsSync(join(directory, SPARE_JOURNAL));
 }
 
-/** Takes the segment that a former owner has reserved, if there is one. Removes one that is altered or unreadable. */
+/**
+ * Takes the segment reserved by a previous owner, if any. Discards it if modified or unreadable.
+ */
 export async function takeReservedSegment(
   { directory, ownership }: SegmentOwner,
   name: SegmentName,
@@ -72,7 +79,7 @@ export async function takeReservedSegment(
   try {
     if (file.length > SECTOR_BYTES && isBlank(file)) return await publish(directory, path, name);
   } catch (error) {
-    // A former owner that was stopped just before its own rename has taken the file.
+    // A previous owner that was paused just before its own rename woke up and took the file.
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
   }
   await rm(path, { force: true });
@@ -88,7 +95,7 @@ async function writeDraft(
   const draft = join(directory, `draft-${segmentFile(name)}`);
   const file = await open(draft, constants.O_WRONLY | constants.O_CREAT, 0o600);
   try {
-    // Outside Linux the directory is not pinned, so this path may now lead to another store.
+    // The directory is only pinned on Linux, so elsewhere this path may now be another store's.
     ownership.ensureOwned();
     setPermissions(file.fd, directory);
     await writeZeros(file, 0, bytes, { synced: true, pieceBytes: SEGMENT_PIECE_BYTES });
@@ -101,12 +108,12 @@ async function writeDraft(
   return draft;
 }
 
-/** Turns a superfluous segment that no process has open into the reserved one. Needs no disk space. */
+/** Turns an obsolete, closed segment into the reserved one, without using more disk space. */
 export async function reserveOldSegment(directory: string, old: SegmentName): Promise<void> {
   await rename(await clear(directory, old), join(directory, SPARE_JOURNAL));
 }
 
-/** Turns a superfluous segment into a new one, without more disk space. Can be repeated after an error. */
+/** Turns an obsolete segment into a new one, without using more disk space. It's safe to retry. */
 export async function recycleSegment(
   directory: string,
   old: SegmentName,
@@ -134,9 +141,9 @@ async function publish(directory: string, path: string, name: SegmentName): Prom
 }
 
 export interface ZerosOptions {
-  /** Each step is synced, so that the sync of a batch never waits for all of them. */
+  /** Sync after each step, so that a batch's sync never has to wait for the whole file. */
   readonly synced?: boolean;
-  /** The length of each write. Long writes need only a quarter of the CPU time of short ones. */
+  /** The size of each write. Large writes use only a quarter as much CPU time as small ones. */
   readonly pieceBytes?: number;
   readonly signal?: AbortSignal;
 }
@@ -150,7 +157,7 @@ export async function writeZeros(
   for (let at = from; at < to; ) {
     signal?.throwIfAborted();
     const end = Math.min(at - (at % STEP_BYTES) + STEP_BYTES, to);
-    // Starts all writes of a step together, because each may queue behind the application's work in the thread pool.
+    // Start a step's writes together, since each may queue behind the app's thread pool tasks.
     const writes: Promise<void>[] = [];
     for (; at < end; at += pieceBytes)
       writes.push(writePiece(file, at, Math.min(at + pieceBytes, end)));
@@ -164,11 +171,11 @@ async function writePiece(file: FileHandle, from: number, to: number): Promise<v
   for (let at = from; at < to; ) at += (await file.write(ZEROS, 0, to - at, at)).bytesWritten;
 }
 
-/** Throws `ENOSPC` before anything is written, which leaves the rest of the disk to other programs. */
+/** Throws `ENOSPC` up front if `bytes` won't fit, so we don't fill the disk for other programs. */
 export async function ensureFree(directory: string, bytes: number): Promise<void> {
   const { bavail, bfree, bsize } = await statfs(directory);
-  // For root, the file system's reserved blocks count as free. Otherwise root would get no new segment, and
-  // the current one would grow into those blocks without a limit.
+  // For root, count the file system's reserved blocks as free. Otherwise, root couldn't create a
+  // new segment, and the current one would grow into those blocks without limit.
   if (bytes <= (process.geteuid?.() === 0 ? bfree : bavail) * bsize) return;
   throw Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
 }

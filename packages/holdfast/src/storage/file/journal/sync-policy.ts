@@ -1,29 +1,29 @@
 /**
- * Decides which thread syncs the journal. If syncs are short, the main thread does it, which is faster than a
- * call to the thread pool. On a slower disk the pool does it, so that the event loop is not blocked. From time to
- * time the main thread tries one sync, because the speed of a disk changes.
+ * Decides which thread syncs the journal. On a fast disk, syncing on the main thread is cheaper
+ * than a trip to the thread pool. On a slow disk, we use the pool to avoid blocking the event loop.
+ * Disk speeds vary, so we occasionally try the main thread again.
  */
 import type { Clock } from '../../../base/clock.ts';
 
-/** The main thread syncs while the usual time is below this, which is about the cost of a call to the pool. */
+/** Sync on the main thread while syncs typically take less than this, about the pool's overhead. */
 const SHORT_MS = 1;
-/** After a single sync that takes longer than this, the pool takes over. */
+/** A single sync that takes longer than this switches us to the pool. */
 const LONG_MS = 8;
-/** How many syncs the pool does before the main thread tries one again. */
+/** Bounds on how many syncs run in the pool before we try the main thread again. */
 const POOL_SYNCS_MIN = 32;
 const POOL_SYNCS_MAX = 4_096;
 
-/** The main thread, or the thread pool of Node.js. */
+/** Either the main thread or Node's thread pool. */
 export type SyncThread = 'main' | 'pool';
 
 export class SyncPolicy {
   readonly #clock: Clock;
   readonly #always: SyncThread | undefined;
-  /** The usual duration of a sync. Drops immediately to a lower sample, and rises slowly. */
+  /** The typical sync time. It drops immediately after a faster sync, but only increases slowly. */
   #usualMs = 0;
-  /** Syncs that the pool does before the main thread tries one again. */
+  /** How many more syncs to run in the pool before trying the main thread again. */
   #poolSyncsLeft = 0;
-  /** The next value of `#poolSyncsLeft`. It doubles as long as the main thread is too slow. */
+  /** The next value for `#poolSyncsLeft`. It doubles each time the main thread is too slow. */
   #nextPoolSyncs = POOL_SYNCS_MIN;
   #shortSyncs = 0;
 
@@ -41,7 +41,7 @@ export class SyncPolicy {
     const startMs = this.#clock.now();
     sync();
     const ms = this.#clock.now() - startMs;
-    // Most disks have bursts of slower syncs, and are fast again before the pool would be of use.
+    // React slowly, because most disks have short slow bursts that end before the pool would help.
     this.#usualMs = ms < this.#usualMs ? ms : this.#usualMs + (ms - this.#usualMs) / 32;
     if (ms <= LONG_MS && this.#usualMs <= SHORT_MS) {
       if (++this.#shortSyncs >= POOL_SYNCS_MIN) this.#nextPoolSyncs = POOL_SYNCS_MIN;
@@ -52,7 +52,7 @@ export class SyncPolicy {
     this.#nextPoolSyncs = Math.min(2 * this.#nextPoolSyncs, POOL_SYNCS_MAX);
   }
 
-  /** Counts a sync that the pool has done. */
+  /** Records a sync that ran in the pool. */
   countPoolSync(): void {
     if (this.#poolSyncsLeft > 0) this.#poolSyncsLeft--;
   }
