@@ -142,7 +142,7 @@ test("a witness that missed commits signs only once it has their files, and does
   group.network = (sent) =>
     sent.to === 'b' || sent.path === '/put-leaves' ? down() : group.deliver(sent);
   await expect(orders.withLock('orders/0', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
-    'a: it has missed commits',
+    'a: This witness has missed commits',
   );
   stop('b');
   await record(orders, '0', 'refunded');

@@ -111,7 +111,11 @@ test.each([
   ['lacks a member', () => '{}', 'is not a share file'],
   ['belongs to another witness', () => files[1]!, 'is for the witness b'],
   ['has another secret', () => exchange('secret'), "doesn't match its threshold key"],
-  ['has a damaged secret', () => files[0]!.replace(/"secret":".*"/, '"secret":"A"'), 'belong'],
+  [
+    'has a damaged secret',
+    () => files[0]!.replace(/"secret":".*"/, '"secret":"A"'),
+    "doesn't match",
+  ],
   ['has a damaged key', () => files[0]!.replace('"threshold":"', '"threshold":"0'), 'is malformed'],
 ])('a share that %s is refused', async (_, file, why) => {
   const started = readShare(file(), group.members[0]!.key);
@@ -127,7 +131,7 @@ function exchange(member: string): string {
 
 test('a threshold key that is damaged, or for another number of witnesses, is refused', async () => {
   expect(() => group.open(undefined, policy.slice(0, -4))).toThrow(
-    'line 9 of the policy: the threshold',
+    'line 9 of the policy: The threshold',
   );
   const { key } = group.members[0]!;
   const other = await dealShares([key], 1);

@@ -404,5 +404,5 @@ function adviceOn(error: NodeJS.ErrnoException & { reason?: string }, socket: So
     (socket as Partial<TLSSocket>).alpnProtocol === null && error.code === 'ECONNRESET';
   const advice = isReset ? 'check that the server uses TLS' : tlsAdvice(error);
   if (!advice) return error.message;
-  return `the TLS handshake failed (${error.reason ?? error.message}): ${advice}`;
+  return `The TLS handshake failed (${error.reason ?? error.message}): ${advice}`;
 }

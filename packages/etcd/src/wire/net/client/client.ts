@@ -59,7 +59,10 @@ export async function connect(options: ClientOptions): Promise<ClientSession> {
     const advice = options.tls
       ? CLIENT_CERTIFICATE_ADVICE
       : 'check whether it requires TLS (`etcds://`)';
-    throw new HoldfastError('unavailable', `the server closed the connection at once: ${advice}`);
+    throw new HoldfastError(
+      'unavailable',
+      `The server closed the connection immediately: ${advice}`,
+    );
   } finally {
     cancelTimeout();
     options.signal?.removeEventListener('abort', onAbort);
