@@ -36,7 +36,7 @@ test.each([
   for (const value of refused) {
     const refusal = {
       code: 'invalid-argument',
-      message: expect.stringContaining(`${name} is ${value}`),
+      message: expect.stringMatching(`^${name} must be .*, but got ${value}\\.$`),
     };
     expect(() => completeWith(name, value)).toThrow(expect.objectContaining(refusal));
   }

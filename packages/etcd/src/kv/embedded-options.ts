@@ -56,7 +56,7 @@ export function embeddedOptions(
   const { requestBytesMax = 1.5 * 2 ** 20 } = options;
   if (!(requestBytesMax > 0 && requestBytesMax <= REQUEST_BYTES_MAX)) {
     throw invalidArgument(
-      `requestBytesMax is ${requestBytesMax}, but it must be from 1 to ${REQUEST_BYTES_MAX}.`,
+      `requestBytesMax must be between 1 and ${REQUEST_BYTES_MAX}, but got ${requestBytesMax}.`,
     );
   }
   return {
