@@ -7,6 +7,7 @@ import { Header } from './header.tsx';
 import { pollLeases } from './leases.ts';
 import { route } from './navigation.ts';
 import { currentPage } from './pages.ts';
+import { describeGaps } from './parts.tsx';
 import { formatRoute, type Page } from './route.ts';
 import { login, loginRequired } from './session.ts';
 import { failure, pollSurvey, resetSurvey, survey } from './survey.ts';
@@ -67,7 +68,9 @@ function Notices(): JSX.Element | null {
       </p>
     );
   if (error) return <p role="alert">Couldn't read the current state: {error.message}</p>;
-  return gaps.length > 0 ? <p class="notice">This view is incomplete: {gaps.join('; ')}.</p> : null;
+  return gaps.length > 0 ? (
+    <p class="notice">This view is incomplete: {describeGaps(gaps)}</p>
+  ) : null;
 }
 
 /** What the survey depends on. It is not read again when only the page changes. */

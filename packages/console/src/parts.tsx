@@ -284,3 +284,8 @@ export function Table<T>(props: {
     </div>
   );
 }
+
+/** Lists what couldn't be read. A gap that quotes an error message may already end in a period. */
+export function describeGaps(gaps: readonly string[]): string {
+  return `${gaps.map((gap) => gap.replace(/\.$/, '')).join('; ')}.`;
+}

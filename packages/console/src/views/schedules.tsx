@@ -9,7 +9,7 @@ import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatElapsed, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
-import { type Column, Command, holdfast, Moment, State, Table } from '../parts.tsx';
+import { type Column, Command, describeGaps, holdfast, Moment, State, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { DetailHeading } from './headings.tsx';
 
@@ -29,7 +29,9 @@ export function Schedules(): JSX.Element {
     <>
       {!isDetail && <h1>Schedules</h1>}
       {error && <p role="alert">Couldn't load the schedules: {error.message}</p>}
-      {answer?.gaps[0] && <p class="notice">This list is incomplete: {answer.gaps.join('; ')}.</p>}
+      {answer?.gaps[0] && (
+        <p class="notice">This list is incomplete: {describeGaps(answer.gaps)}</p>
+      )}
       {isDetail ? (
         <SchedulePage row={rows[0]!} />
       ) : (
