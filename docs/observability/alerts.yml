@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. The limits are starting points: adjust them to the normal values of your system.
+# Prometheus alert rules. The thresholds are starting points, so adjust them to what's normal for your system.
 groups:
   - name: holdfast
     rules:
@@ -8,8 +8,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the store behind the server does not answer"
-          description: Clients of this server cannot acquire or renew locks, and holders stop at their deadlines.
+          summary: "{{ $labels.instance }}: the server's store isn't responding"
+          description: "This server's clients can't acquire or renew locks, so holders will stop when their leases run out."
 
       - alert: HoldfastAlarm
         expr: holdfast_alarm == 1
@@ -17,15 +17,15 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: alarm {{ $labels.alarm }}"
-          description: With no-space, puts and grants are refused while renewals and releases go on. With corrupt, restore a backup.
+          description: "With no-space, new writes and locks are rejected, but renewals and releases still work. With corrupt, restore a backup."
 
       - alert: HoldfastGuardRejects
         expr: sum by (guard) (increase(holdfast_guard_rejected_total[10m])) > 10
         labels:
           severity: warning
         annotations:
-          summary: "guards of kind {{ $labels.guard }} refused {{ $value | humanize }} operations in ten minutes"
-          description: The data is safe, but processes go on working after they have lost their locks. Look for long pauses and for TTLs that are too short.
+          summary: "{{ $labels.guard }} guards rejected {{ $value | humanize }} operations in ten minutes"
+          description: "Your data is safe, but processes are still writing after losing their locks. Look for long pauses, or TTLs that are too short."
 
       - alert: HoldfastDeadlock
         expr: max by (job) (holdfast_findings{kind="deadlock"}) > 0
@@ -33,8 +33,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: processes wait for each other's locks"
-          description: The console and holdfast doctor name the locks and their holders.
+          summary: "{{ $labels.job }}: processes are waiting for each other's locks"
+          description: "Open the console or run holdfast doctor to see the locks and their holders."
 
       - alert: HoldfastEffectInDoubt
         expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-response|unfinished-effect"}) > 0
@@ -42,8 +42,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: a call to the outside needs a decision"
-          description: Ask its provider what has happened, and resolve it in the console or with holdfast effects.
+          summary: "{{ $labels.job }}: an external API call needs manual intervention"
+          description: "Check with the provider to see what happened, and then resolve the effect in the console or with holdfast effects."
 
       - alert: HoldfastJobFailed
         expr: max by (job) (holdfast_findings{kind="failed-job"}) > 0
@@ -52,7 +52,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: a job has used up its retries"
-          description: The console and holdfast jobs show its last error, and can retry all failed jobs of its name.
+          description: "Use the console or holdfast jobs to see its last error, and to retry the failed jobs of that type."
 
       - alert: HoldfastJobStalled
         expr: max by (job) (holdfast_findings{kind=~"stalled-job|in-doubt-job|no-worker"}) > 0
@@ -60,8 +60,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: a job makes no progress"
-          description: It hangs, or no worker defines its name. The console and holdfast jobs name it.
+          summary: "{{ $labels.job }}: a job isn't making progress"
+          description: "Either its handler is hanging, or no worker defines its job type. Use the console or holdfast jobs to find it."
 
       - alert: HoldfastFindingsUnread
         expr: max by (job) (holdfast_findings{kind="unread"}) > 0
@@ -69,15 +69,15 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the backend or a database cannot be read completely"
-          description: Alerts on deadlocks, jobs and effects may be missing. The console and holdfast doctor say why.
+          summary: "{{ $labels.job }}: the lock backend or a database can't be fully read"
+          description: "Alerts for deadlocks, jobs, and effects may be missing. Open the console or run holdfast doctor to see why."
 
       - alert: HoldfastGrantsLost
         expr: sum by (instance) (increase(holdfast_lost_total[10m])) > 5
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} lost {{ $value | humanize }} grants in ten minutes"
+          summary: "{{ $labels.instance }} lost {{ $value | humanize }} locks in ten minutes"
 
       - alert: HoldfastScheduleLate
         expr: max by (schedule) (holdfast_stored_schedule_state{state="late"}) == 1
@@ -102,8 +102,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: more than one lease a second expires"
-          description: Holders end without releasing, or cannot renew in time.
+          summary: "{{ $labels.instance }}: more than one lease is expiring per second"
+          description: "Holders are exiting without releasing their locks, or they can't renew in time."
 
       - alert: HoldfastRenewalsLate
         expr: sum by (instance) (rate(holdfast_renew_late_total[10m])) > 0.1
@@ -111,8 +111,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: renewals come with less than a third of the TTL left"
-          description: Leases may expire soon. Look for late event loops, here and at the clients.
+          summary: "{{ $labels.instance }}: renewals are arriving with less than a third of the TTL left"
+          description: "Leases are close to expiring. Check for event loop delays on this instance and its clients."
 
       - alert: HoldfastEventLoopLate
         expr: holdfast_eventloop_lag_seconds{quantile="0.99"} > 0.25
@@ -120,7 +120,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the event loop runs {{ $value | humanizeDuration }} late"
+          summary: "{{ $labels.instance }}: the event loop is lagging by {{ $value | humanizeDuration }}"
 
       - alert: HoldfastCommitsSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(holdfast_store_commit_seconds_bucket[5m]))) > 0.25
@@ -129,7 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: commits take {{ $value | humanizeDuration }}"
-          description: The disk syncs slowly, or other programs use it heavily.
+          description: "Disk syncs are slow. Check whether other programs are using the disk heavily."
 
       - alert: HoldfastWatchBehind
         expr: holdfast_watch_lag_revisions > 10000
@@ -138,14 +138,14 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: a watch is {{ $value | humanize }} revisions behind"
-          description: A client does not read its watch. The watch ends with an error when its revision is compacted.
+          description: "A client isn't reading from its watch. The watch will fail once its revision is compacted."
 
       - alert: HoldfastLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[1h]) > 3
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of leader in an hour"
+          summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in an hour"
 
       - alert: HoldfastCallsFail
         expr: sum by (instance, grpc_code) (rate(grpc_server_handled_total{grpc_code=~"Internal|DataLoss|Unavailable"}[5m])) > 0.1
@@ -153,7 +153,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: calls fail with {{ $labels.grpc_code }}"
+          summary: "{{ $labels.instance }}: calls are failing with {{ $labels.grpc_code }}"
 
       - alert: HoldfastDescriptorsRunOut
         expr: process_open_fds{job=~"holdfast.*"} > 50000
@@ -161,4 +161,4 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize }} descriptors open"
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} open file descriptors"
