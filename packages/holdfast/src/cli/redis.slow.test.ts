@@ -112,7 +112,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     const [query] = /\?backendId=\w+/.exec(await out('store', 'copy', first, url))!;
     expect((await run('ls')).said).toContain(query);
     expect(Number(await out('lock', 'token', 'a', '--url', url + query))).toBeGreaterThan(before);
-    expect(await out('store', 'copy', url + query, last)).toBe('Copied 1 records and 1 holders.');
+    expect(await out('store', 'copy', url + query, last)).toBe('Copied 1 record and 1 holder.');
     expect(await out('kv', 'get', 'k', '--url', last)).toBe('v');
   });
 

@@ -2,6 +2,7 @@
 
 import type { Backend } from '../../backend/contract.ts';
 import { type Copied, type CopyOptions, copy } from '../../backend/copy.ts';
+import { countNoun } from '../../operator/advice.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
@@ -37,7 +38,7 @@ don't need to add anything to the new URL. It's safe to interrupt a move and run
       const openTarget = () => openToFill(to, forServer);
       const moved = await (await import('./move.ts')).move({ from, to, openTarget, intoNonEmpty });
       const done = moved
-        ? `Moved ${moved.records} records and ${moved.holders} holders`
+        ? `Moved ${describeCounts({ records: moved.records, holders: moved.holders })}`
         : 'The locks have already moved';
       const text = `${done}. Start your processes with ${describeStore(to)} as their lock backend.`;
       printResult(json, text, moved ?? { records: 0, holders: 0 });
@@ -46,9 +47,8 @@ don't need to add anything to the new URL. It's safe to interrupt a move and run
     const copyStore: typeof copyRecords =
       forServer && isServerStore(from) ? (await loadServerStores()).copyKeys : copyRecords;
     const { backendId, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
-    const parts = Object.entries(counts).map(([what, count]) => `${count} ${what}`);
     const advice = backendId ? ` ${adviseBackendId(backendId)}` : '';
-    printResult(json, `Copied ${parts.join(' and ')}.${advice}`, { ...counts, backendId });
+    printResult(json, `Copied ${describeCounts(counts)}.${advice}`, { ...counts, backendId });
     return 0;
   });
 
@@ -62,6 +62,13 @@ type Summary = (Copied | { readonly keys: number; readonly leases: number }) & {
 };
 
 const CREATE = { create: true };
+
+/** Turns `{ records: 3, holders: 1 }` into "3 records and 1 holder". */
+function describeCounts(counts: Readonly<Record<string, number>>): string {
+  return Object.entries(counts)
+    .map(([plural, count]) => countNoun(count, plural.slice(0, -1)))
+    .join(' and ');
+}
 
 async function copyRecords(from: string, to: string, options: Options): Promise<Summary> {
   await using source = await (isServerStore(from)

@@ -224,5 +224,6 @@ export function readResult<T>(
     throw new HoldfastError('in-doubt', `${job} is in doubt: ${error}`, options);
   if (state === 'failed')
     throw new HoldfastError('job-failed', `${job} failed. ${remedy} Cause: ${error}`, options);
+  if (state === 'skipped') throw new HoldfastError('cancelled', `${job} was skipped.`, options);
   throw new HoldfastError('cancelled', `${job} was ${state}. ${remedy}`, options);
 }
