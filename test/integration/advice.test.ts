@@ -1,4 +1,4 @@
-/** Compiles every kind of program that the advisor of the simulator recommends. */
+/** Compiles every kind of program that the simulator's advisor recommends. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';

@@ -1,4 +1,4 @@
-/** Tests how guards treat grants of a backend that they do not know. */
+/** Tests how guards handle grants from an unknown backend. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

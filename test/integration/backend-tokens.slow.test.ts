@@ -1,4 +1,7 @@
-/** Tokens rise from one store to the next, and all tools agree on them, on real servers. */
+/**
+ * Checks on real servers that tokens keep increasing from one store to the next, and that all tools
+ * agree on them.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -78,7 +81,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
     },
   );
 
-  test('tokens rise across a copy between any two backends, also ahead of the clock', async () => {
+  test("tokens keep increasing after a copy between any two backends, even if they're ahead of the clock", async () => {
     const backends: Backend[] = [];
     for (const create of Object.values(URLS)) backends.push(await open(await create()));
     let highest = 2 ** 47;

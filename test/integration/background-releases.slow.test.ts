@@ -1,4 +1,4 @@
-/** The option `releaseInBackground` on real servers, and in real processes that end. */
+/** Tests `releaseInBackground` on real servers, including when a process exits. */
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';
@@ -58,7 +58,7 @@ for (const [command, start] of Object.entries(SERVERS)) {
 }
 
 test.skipIf(!installed('postgres'))(
-  'withLock needs no lease because of a released one',
+  "a released lease doesn't make withLock fall back to a lease",
   async () => {
     await using server = await startPostgres();
     const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});

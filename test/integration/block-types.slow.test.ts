@@ -1,4 +1,6 @@
-/** Checks the types of every TypeScript block in the documents. `test/support/block-types.ts` has the rules. */
+/**
+ * Type-checks every TypeScript block in the docs. See `test/support/block-types.ts` for the rules.
+ */
 import { readFileSync } from 'node:fs';
 import { beforeAll, expect, test } from 'vitest';
 import { listPages } from '../../scripts/markdown.ts';

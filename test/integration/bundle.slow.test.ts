@@ -1,5 +1,6 @@
 /**
- * Programs that are bundled into one file must run, also as CommonJS, where modules have no URL.
+ * Checks that programs run when bundled into one file, even as CommonJS, where modules don't have a
+ * URL.
  */
 import { spawnSync } from 'node:child_process';
 import { symlinkSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Keeps the table of tested clients true. */
+/** Checks that the table of tested clients is accurate. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { listFiles } from '../../scripts/markdown.ts';

@@ -1,4 +1,4 @@
-/** Runs the examples of commands in docs, and compares the table of exit codes with the program. */
+/** Runs the CLI examples in the docs, and checks the table of exit codes against the code. */
 import { execFile } from 'node:child_process';
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

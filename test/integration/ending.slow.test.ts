@@ -1,6 +1,6 @@
 /**
- * A program that does not call `close` must still exit when it has no other work, and release its
- * locks.
+ * Checks that a program that never calls `close` still releases its locks and exits once it has
+ * nothing left to do.
  */
 
 import { spawn } from 'node:child_process';

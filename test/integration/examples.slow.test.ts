@@ -47,11 +47,11 @@ test('every example has a story, and a link in the index or on the systems page'
   expect(EXAMPLES.filter((name) => !new RegExp(`[(/]${name}/README.md`).test(pages))).toEqual([]);
 });
 
-test('first-minute: a stale write is refused, and loses a deposit without the guard', async () => {
+test('first-minute: the guard rejects a stale write that would otherwise erase a deposit', async () => {
   const { report, log } = await runExperiment(await load('example', 'first-minute'));
   expect(report, log.join('\n')).toEqual({
     ok: true,
-    results: { 'balance at the end': 180, 'stale writes refused': 1 },
-    control: { 'balance at the end': 130, 'stale writes refused': 0 },
+    results: { 'balance at the end': 180, 'stale writes rejected': 1 },
+    control: { 'balance at the end': 130, 'stale writes rejected': 0 },
   });
 }, 180_000);

@@ -1,4 +1,7 @@
-/** Runs the examples in the help of each command. Most run in this process, because many processes would take long. */
+/**
+ * Runs the examples in each command's help. Most run in this process, because spawning one for each
+ * would be slow.
+ */
 
 import { execFile } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -164,7 +167,8 @@ test('the help of each command begins with an example', () => {
 });
 
 test('each command that prints data can print JSON', () => {
-  // These run until they are stopped, or their output is that of another program or a text for a shell.
+  // These commands run until they're stopped, pass through another program's output, or print shell
+  // code.
   const others = [
     'sql',
     'lock take',

@@ -1,4 +1,7 @@
-/** Code that passes no `tx` runs in the guard's transaction, and cannot leave it by accident. */
+/**
+ * Checks that code that doesn't pass `tx` runs in the guard's transaction, and can't leave it by
+ * accident.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { createRequire } from 'node:module';
 import { Propagation } from '@nestjs-cls/transactional';
@@ -289,7 +292,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     testContext(openTypeormTransactional);
 
-    it('keeps the repositories of tx in its transaction, also without `context`', async () => {
+    it('keeps repositories from tx in its transaction, even without `context`', async () => {
       const orm = await openOrm(openTypeormTransactional);
       const holdfast = await openHoldfast(orm, {} as never);
       class Custom extends Repository<Sale> {}

@@ -1,4 +1,4 @@
-/** Runs the jobs of docs/guides/frameworks.md in a NestJS application with TypeORM, in a process of its own. */
+/** Runs the jobs from docs/guides/frameworks.md in a separate NestJS process with TypeORM. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Runs the programs of docs/guides/offline.md. */
+/** Runs the programs in docs/guides/offline.md. */
 import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import pg from 'pg';

@@ -1,4 +1,7 @@
-/** Runs the code of docs/guides/delays-and-ordering.md as printed, on PostgreSQL. Each control changes one thing in a recipe. */
+/**
+ * Runs the code in docs/guides/delays-and-ordering.md as printed, on PostgreSQL. Each control
+ * changes one thing in a sample.
+ */
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';

@@ -36,7 +36,7 @@ describe('the library alone', () => {
     expect(status).toBeGreaterThan(1);
   });
 
-  test('help, completion and the commands for a directory need no other package', () => {
+  test('help, completion, and directory commands work without any other package', () => {
     for (const line of [
       '--help',
       'completion bash',

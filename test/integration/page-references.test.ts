@@ -1,4 +1,7 @@
-/** Checks that the code names real pages, and that the guarantees name real experiments and count their exceptions. */
+/**
+ * Checks that the code links to real pages, and that the guarantees cite real proofs and count
+ * their exceptions correctly.
+ */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { names } from '../../scripts/catalog.ts';

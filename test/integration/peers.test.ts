@@ -1,4 +1,7 @@
-/** An optional peer never makes an install fail. Its version is checked when it is used. */
+/**
+ * Checks that an optional peer dependency never breaks an install, and that its version is checked
+ * when it's used.
+ */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';

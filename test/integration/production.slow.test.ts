@@ -1,4 +1,6 @@
-/** Tests the statements of docs/production and docs/reference/limits.md that no other test covers. */
+/**
+ * Tests the claims in docs/production and docs/reference/limits.md that aren't covered elsewhere.
+ */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -371,7 +373,7 @@ test.skipIf(!installed(...postgresCommands))(
   },
 );
 
-test('a full store grants no lock, and takes none from its holder', async () => {
+test("a full store doesn't grant new locks or revoke existing ones", async () => {
   const clock = new ManualClock();
   const locks = await connect(directory, { clock, ttl: '1s', backend: { quotaBytes: 2_000_000 } });
   onTestFinished(() => locks.close());

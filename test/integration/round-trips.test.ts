@@ -44,7 +44,8 @@ afterAll(async () => {
 async function countRoundTrips({ open }: Side): Promise<number> {
   const readCounter = () => proxies.reduce((sum, { roundTrips }) => sum + roundTrips, 0);
   const run = await open({
-    // This clock stands still. Otherwise a renewal or a poll would fall into most long calls of a slow machine.
+    // Freeze the clock. Otherwise, on a slow machine, most long calls would overlap with a renewal
+    // or a poll.
     clock: new ManualClock(),
     urlOf: (name) => urls.get(name)!,
     cleanup: (close) => onTestFinished(async () => void (await close())),

@@ -1,4 +1,7 @@
-/** Runs the examples of docs/guides/schedules.md and README.md that `schedules.slow.test.ts` and `nestjs.test.ts` do not. */
+/**
+ * Runs the examples in docs/guides/schedules.md and README.md that `schedules.slow.test.ts` and
+ * `nestjs.test.ts` don't cover.
+ */
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -152,5 +152,5 @@ test('a missed target does not fail --all, but a failure, a crash and a hang do'
   ).toBe(false);
   expect(String(log.mock.lastCall)).toMatch(/^all +\d+ s {2}1 of 3 held$/);
   expect(await run({ hangs: 'setTimeout(() => {}, 30_000)' }, 100)).toBe(false);
-  expect(log.mock.calls.join('\n')).toMatch(/^hangs .* FAILED: time limit$/m);
+  expect(log.mock.calls.join('\n')).toMatch(/^hangs .* FAILED: timed out$/m);
 });

@@ -1,4 +1,7 @@
-/** After a failover, or when a router forgets a connection, it carries no more data, and neither side is told. */
+/**
+ * Tests connections that stop carrying data without either side being told, as happens after a
+ * failover or when a router drops its state.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, it } from 'vitest';
@@ -31,7 +34,7 @@ const DATABASES = [
   },
 ];
 
-/** A connection through this router falls silent at the first request that contains `word`. */
+/** Starts a router whose connections stop responding at the first request that contains `word`. */
 async function startRouter(target: string, word: string) {
   const url = new URL(target);
   const port = Number(url.port);
@@ -63,7 +66,8 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   beforeAll(async () => {
     server = await database.start();
     locks = await connect('memory:', { log() {} });
-    // Loading a library blocks the event loop. On a busy machine, another case's transaction would reach its idle limit meanwhile.
+    // Load the libraries up front, because loading blocks the event loop. On a busy machine, that
+    // would push another case's transaction past its idle timeout.
     for (const openOrm of Object.values(database.clients))
       await (await openOrm(server.url, 1)).close();
   });

@@ -1,4 +1,7 @@
-/** Checks that the stable interface stays small, and that types and pages mark all the rest (docs/stability.md). */
+/**
+ * Checks that the stable API stays small, and that everything else is labeled in the types and docs
+ * (see docs/stability.md).
+ */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { findBlocks, listFiles } from '../../scripts/markdown.ts';

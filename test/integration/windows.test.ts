@@ -1,4 +1,7 @@
-/** The code for Windows, on Linux, with the rules of Windows imitated. `prove windows` runs it under Wine. */
+/**
+ * Tests Windows-specific code on Linux by emulating Windows behavior. `prove windows` runs the same
+ * code under Wine.
+ */
 import { fork, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Assertions for the conformance suite, which does not depend on a test framework. A case fails
- * when it throws. Messages show bytes as text.
+ * Assertions that let the conformance suite run without a test framework. A case fails by throwing,
+ * and failure messages show bytes as strings.
  */
 import { printable } from '../../packages/etcd/src/base/keys.ts';
 import {

@@ -1,4 +1,4 @@
-/** Changes the behaviour of a backend from outside, to plant a bug for a control. */
+/** Overrides a backend's behavior so that a control can inject a bug. */
 import type {
   Backend,
   Operation,

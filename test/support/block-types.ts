@@ -1,10 +1,13 @@
 /**
- * Compiles the TypeScript blocks of pages strictly against the packed package.
+ * Type-checks the TypeScript blocks in the docs against the package tarball, in strict mode.
  *
- * - A block that begins with `// name.ts` is a file, which other blocks of its page can import. If it imports Holdfast, it
- *   is also a program.
- * - Any other block continues the last program of its page. Its imports are hoisted, and its body gets a scope of its own.
- * - `<!-- declare const pool: import('pg').Pool; -->` before a block declares names of the reader, until the next program.
+ * - A block that starts with `// name.ts` is a file that other blocks on the page can import. If it
+ *   imports Holdfast, it also starts a new program.
+ * - Any other block continues the page's latest program. Its imports are hoisted, and its body gets
+ *   its own scope.
+ * - To declare names that the reader would supply, put a comment like
+ *   `<!-- declare const pool: import('pg').Pool; -->` before a block. The names last until the next
+ *   program.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

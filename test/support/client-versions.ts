@@ -1,4 +1,7 @@
-/** Reads the table of tested clients. It is the only list of them, so `prove latest` installs what the page names. */
+/**
+ * Reads the table of tested clients from the docs. That table is the only list, so `prove latest`
+ * installs exactly what's documented.
+ */
 import { readFileSync } from 'node:fs';
 
 export const CLIENTS_PAGE = 'docs/reference/clients.md';

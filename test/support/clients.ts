@@ -1,4 +1,4 @@
-/** Clients of one backend in memory, on a manual clock, for the unit tests of the client. */
+/** Creates clients for unit tests. They share an in-memory backend and a manual clock. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';

@@ -1,4 +1,4 @@
-/** Helps to test that input which a client chooses cannot make a hash table slow. */
+/** Helpers for testing that client-controlled input can't slow down a hash table. */
 
 /** Valid lease ids that all have the same hash in V8, whose function for 64 bits has no seed and can be inverted. */
 export function collidingIds(count: number): bigint[] {

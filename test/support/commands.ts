@@ -1,4 +1,4 @@
-/** Runs commands of the command line in the process of the test, against a server in memory. */
+/** Runs CLI commands inside the test process, against an in-memory server. */
 import { Readable } from 'node:stream';
 import { expect, onTestFinished, vi } from 'vitest';
 import { etcdBackend } from '../../packages/etcd/src/backend/backend.ts';

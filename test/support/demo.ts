@@ -1,4 +1,4 @@
-/** Runs the demo of `npm start` as a process group of its own, the way a terminal would. */
+/** Runs the `npm start` demo in its own process group, the way a terminal would. */
 import { type SpawnOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { DemoState } from '../../demo/protocol.ts';

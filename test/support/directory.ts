@@ -1,4 +1,4 @@
-/** Helpers for the tests of a shared directory. They clean up when the test has finished. */
+/** Helpers for testing a shared directory. They clean up when the test finishes. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -36,7 +36,7 @@ export function lockRequest(name: string): Operation {
   return { type: 'request', id: 1, names: [name], mode: 'exclusive', wait: true };
 }
 
-/** Writes in a session of its own. */
+/** Writes a record using a separate session. */
 export async function put(
   backend: Backend,
   key: string,

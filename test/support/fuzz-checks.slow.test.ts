@@ -1,4 +1,4 @@
-/** Control: the checks of the fuzzers detect an input that hangs and a memory leak. */
+/** Checks that the fuzzing harness detects hangs and memory leaks. */
 
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';

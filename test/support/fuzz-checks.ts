@@ -1,9 +1,9 @@
 /**
- * Runs a fuzzer and checks that it does not hang and does not leak memory.
+ * Runs a fuzzer, and checks that it doesn't hang or leak memory.
  *
- * A thread cannot detect that it hangs itself. So every fuzzer reports each input with `heartbeat`,
- * and another thread checks the progress. If there is none, it prints the seed and kills the
- * process, which reports the finding.
+ * A thread can't detect its own hang, so the fuzzer calls `heartbeat` for each input while another
+ * thread watches. If progress stops, that thread reports the hang by printing the seed and killing
+ * the process.
  */
 import { memoryUsage } from 'node:process';
 import { setFlagsFromString } from 'node:v8';

@@ -1,4 +1,4 @@
-/** Checks that objects do not stay in memory. */
+/** Checks that objects get garbage collected. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';

@@ -1,4 +1,4 @@
-/** Reads from Linux whether it checks the connections of this machine. */
+/** Asks Linux whether TCP keepalive is enabled on local connections. */
 import { readFileSync } from 'node:fs';
 
 /**

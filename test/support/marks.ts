@@ -1,4 +1,4 @@
-/** Finds the mark of a guard from outside. */
+/** Locates a guard's high-water mark without going through the guard. */
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
 

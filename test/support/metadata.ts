@@ -1,4 +1,4 @@
-/** Logs of file metadata for tests, and the proposals of a sequencer that follows no rules. */
+/** Builds file metadata logs for tests, and proposals from a sequencer that ignores the rules. */
 
 import {
   type Commit,
@@ -22,7 +22,7 @@ import type { Proposal } from '../../packages/byzantine/src/metadata/witnessing.
 import { type SignerKey, signNote, type VerifierKey } from '../../packages/byzantine/src/note.ts';
 import { parsePolicy } from '../../packages/byzantine/src/policy.ts';
 
-/** For the option `lines` of a group. The lock of a file is `orders/{name}`. */
+/** Builds an entry for a group's `lines` option. Each file's lock is named `orders/{name}`. */
 export function filesLine(
   key: VerifierKey,
   witnesses: readonly VerifierKey[],

@@ -1,6 +1,6 @@
 /**
- * Chromium ends its requests with ERR_NETWORK_CHANGED whenever this machine gets or loses an address. So tests with a
- * browser and tests that create networks take turns.
+ * Makes browser tests take turns with tests that create networks. Chromium aborts its requests with
+ * ERR_NETWORK_CHANGED whenever the machine gains or loses an address.
  */
 import { mkdirSync } from 'node:fs';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';

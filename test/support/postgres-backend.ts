@@ -1,4 +1,4 @@
-/** Helpers for the tests of the PostgreSQL backend. */
+/** Helpers for testing the PostgreSQL backend. */
 import pg from 'pg';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
 import type {
@@ -81,7 +81,7 @@ export async function openSession(backend: Backend, ttlMs = 60_000) {
     answered++;
     return results;
   };
-  /** Sends a copy of the last batch, as after a lost answer. */
+  /** Resends the last batch, as a client would after a lost response. */
   const repeat = (...operations: Operation[]) =>
     backend.apply({ session: id, number: answered, operations });
   return { id, apply, repeat };

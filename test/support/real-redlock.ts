@@ -1,4 +1,4 @@
-/** redlock 5. Its package does not export its types, so it borrows those of the adapter. */
+/** Loads the real redlock 5. Its package doesn't export its types, so we use our adapter's. */
 import { createRequire } from 'node:module';
 import type * as adapter from '../../packages/holdfast/src/integrations/redlock/index.ts';
 

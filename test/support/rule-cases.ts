@@ -1,4 +1,4 @@
-/** The cases of the guards' rule. Its versions in TypeScript, Lua and SQL all run this table. */
+/** Test cases for the fencing rule, shared by its TypeScript, Lua, and SQL implementations. */
 import type { Access } from '../../packages/holdfast/src/guard/marks/mark.ts';
 import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
 import { TOKEN_MAX } from '../../packages/holdfast/src/model/token.ts';
@@ -89,7 +89,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [useOnce(5), stale(useOnce(5)), write(5), write(6), stale(useOnce(6)), useOnce(7)],
   },
   {
-    name: 'a fence refuses older writers',
+    name: 'a fence rejects older writers',
     steps: [write(5), fence(6), stale(write(5)), stale(fence(5)), fence(7), stale(write(6))],
   },
   {
@@ -98,7 +98,7 @@ export const RULE_CASES: readonly RuleCase[] = [
   },
   { name: 'readers do not refuse each other', steps: [write(4), read(7, a), read(5), read(7, b)] },
   {
-    name: 'a reader refuses older writers',
+    name: 'a reader fences off older writers',
     steps: [
       write(4),
       read(7),
@@ -110,7 +110,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'a writer refuses older readers',
+    name: 'a writer fences off older readers',
     steps: [read(5), write(6), stale(read(5)), read(7), stale(read(5))],
   },
   {

@@ -1,4 +1,4 @@
-/** Runs an experiment or an example inside a test, and cleans up behind it. */
+/** Runs a proof or an example inside a test, and cleans up afterward. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,6 +1,6 @@
 /**
- * Reads the TypeScript files of the repository for the architecture tests: their text, their code
- * without comments, and their imports. It needs no compiler and takes milliseconds.
+ * Reads the repository's TypeScript files for the architecture tests, and provides each file's
+ * text, comment-free code, and imports. It doesn't use the compiler, so it only takes milliseconds.
  */
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';

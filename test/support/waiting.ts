@@ -1,13 +1,14 @@
-/** Helpers that wait in tests. */
+/** Helpers for waiting in tests. */
 import { type Clock, sleep } from '../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
 export { eventually, PATIENCE_MS, within } from '../../packages/holdfast/src/testing/waiting.ts';
 
 /**
- * Real time, but alarms of more than a second never fire. A server with this clock finishes a heavy load on a machine
- * of any speed, where it would otherwise answer that its time is up. A client with it gets no help from its slow
- * fallbacks, such as a ping or a renewal, so a test of the fast way needs no stopwatch.
+ * A real-time clock whose alarms never fire if they're more than a second away. A server with this
+ * clock can finish a heavy load on a slow machine without timing out. A client with it can't rely
+ * on slow fallbacks, such as pings or renewals, so you can test the fast path without measuring
+ * time.
  */
 export const clockWithoutTimeouts: Clock = {
   ...systemClock,

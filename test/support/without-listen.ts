@@ -1,4 +1,6 @@
-/** A pool of `pg` whose connections cannot listen, as behind a proxy that refuses or swallows the command. */
+/**
+ * A `pg` pool where `LISTEN` doesn't work, as if a proxy were rejecting or ignoring the command.
+ */
 import pg from 'pg';
 
 const REFUSAL = `do $$ begin raise insufficient_privilege using message = 'LISTEN is not allowed'; end $$`;

@@ -1,4 +1,7 @@
-/** A group of witnesses in this process, on memory. Calls replace the network, so that a test can interfere. */
+/**
+ * An in-memory group of witnesses in this process. They use function calls instead of the network,
+ * so tests can intercept them.
+ */
 
 import { WitnessGroup } from '../../packages/byzantine/src/group.ts';
 import {
@@ -30,7 +33,7 @@ export interface LocalGroup extends AsyncDisposable {
   readonly members: Witness[];
   /** Both may hold any lock. */
   readonly keys: Readonly<Record<'alice' | 'bob', SignerKey>>;
-  /** The value of the option `witnesses`: for a holder, or for a guard. */
+  /** Returns the `witnesses` option for a holder or a guard. */
   open(holder?: 'alice' | 'bob', policy?: string): WitnessGroup;
   /** Opens the witnesses again on their stores. */
   restart(policy?: string): Promise<void>;

@@ -1,15 +1,20 @@
 /**
- * Opens the console in Chromium.
+ * Tests the console in Chromium.
  *
- * - On each backend, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
- * - Five invoices fail, and a worker is killed during a payment. The console must name these two causes, and cut off no id
- *   or key. After repairs in the browser, each customer has paid once. The control reads only the backend, and misses both.
- * - With a million jobs on PostgreSQL, each page should load within a second, and none may scan a whole table.
- * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
- *   the same requests with `allowActions`, and loses its lock.
- * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
+ * - On each backend, a busy but healthy application must show no problems. We then cause four
+ *   problems, and the console must report each one within 10 s.
+ * - Five invoices fail, and a worker is killed during a payment. The console must show both causes
+ *   without truncating any IDs or keys. After repairs in the browser, each customer must have paid
+ *   once. The control only reads the lock backend, so it misses both causes.
+ * - With a million jobs on PostgreSQL, each page should load within a second, and must not scan a
+ *   whole table.
+ * - In each framework, a read-only console receives many variations of every action, and must not
+ *   change anything. The control receives the same requests with `allowActions` on, and loses its
+ *   lock.
+ * - axe-core checks every view in wide and narrow layouts, and in light and dark themes.
+ *   `--screenshots FOLDER` saves the views.
  *
- * `--only redis,jobs,million,views,next` selects parts. Next.js is kept in `.cache/console`.
+ * Select parts with `--only redis,jobs,million,views,next`. Next.js is cached in `.cache/console`.
  */
 
 import { setTimeout as pause } from 'node:timers/promises';
@@ -75,7 +80,8 @@ const PARTS = [
 ];
 
 export const experiment: Experiment = {
-  about: 'the console names troubles, repairs billing, handles a million jobs, and is accessible',
+  about:
+    'the console diagnoses problems, repairs a billing run, handles a million jobs, and is accessible',
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
@@ -233,7 +239,10 @@ async function inspectIncident(trial: Trial): Promise<void> {
   check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
 }
 
-/** A colleague abandons and reopens the effect meanwhile, so the page must ask before it decides the new version. */
+/**
+ * A colleague abandons and reopens the effect while the page is open, so the page must ask before
+ * resolving the new version.
+ */
 async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
   await click(page, 'Resolve the effect');
   await page.getByText(/worker-1 .* may only be paused/).waitFor();

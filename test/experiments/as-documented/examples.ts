@@ -1,7 +1,9 @@
 /**
- * Runs the applications of `examples/` against the packed package, outside the repository, and checks their types.
- * Each one meets a fault. Its control is a copy with one change, in which that fault must do harm.
- * `--only NAME,NAME` selects examples; `npm run example -- NAME` shows what happens in one.
+ * Type-checks the applications in `examples/`, and runs them against the package tarball outside
+ * the repository. Each example has to survive a fault. Its control is a copy with one change, which
+ * the same fault must break.
+ *
+ * Select examples with `--only NAME,NAME`, or watch one with `npm run example -- NAME`.
  */
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { Network, NO_NETWORK } from '../../support/servers/network.ts';
@@ -17,7 +19,7 @@ const all: ExampleStory[] = await Promise.all(
 const stories = all.filter(({ isStandalone }) => !isStandalone);
 
 export const experiment: Experiment = {
-  about: 'every example against the packed package, and its harm after one change',
+  about: 'each example survives a fault, and breaks when its protection is removed',
   needs: Object.assign({}, ...stories.map(({ needs }) => needs)),
   async run(context) {
     const names = context.options.only

@@ -1,6 +1,8 @@
 /**
- * Builds the guards of "Write your own" and a small backend outside the repository, with only the packed library, and runs
- * the shipped suites on them. Each control takes one protection out of the database guard, which must then fail a test.
+ * Builds the guards from the guide to writing your own, plus a small backend, and runs the
+ * published test suites on them. They're built outside the repository, using only the package
+ * tarball. Each control removes one protection from the database guard, which must make a test
+ * fail.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -95,8 +97,8 @@ test('statements take turns', async (t) => {
 /** The faults for each suite: a text of the guard, its replacement, the test that must fail, and how. */
 const FAULTS = {
   [SUITES['database guard']]: [
-    ['sql(LOCK,', 'sql(READ,', 'holder pauses', /the update \d is lost/],
-    ['rejectTransactionControl(text);', '', 'tries to commit', /the update \d is lost/],
+    ['sql(LOCK,', 'sql(READ,', 'holder pauses', /Update \d was lost/],
+    ['rejectTransactionControl(text);', '', 'tries to commit', /Update \d was lost/],
   ],
   [SUITES['database connection']]: [
     ['.catch(rolledBack)', '', 'certain rollback', /outcome: 'unknown'/],
@@ -113,7 +115,7 @@ const FAULTS = {
 
 export const experiment: Experiment = {
   about:
-    'guards and a backend that use only the packed library compile, and pass the shipped suites',
+    'custom guards and a custom backend built on the public API pass the published test suites',
   needs: { initdb: 'postgresql' },
   async run({ cleanup, log, seed }) {
     const project = mkdtempSync(join(tmpdir(), 'holdfast-extend-'));

@@ -1,12 +1,14 @@
 /**
- * Plants small faults in random places, one at a time, and runs the tests that reach each place. A person must judge whether a user
- * could notice the faults that no test does: some only make the code slower, or change nothing. They all count as unnoticed.
+ * Mutation testing: injects small bugs at random locations, one at a time, and runs the tests that
+ * reach each location. Surviving mutations need a manual review, because some only slow the code
+ * down or change nothing. The report counts them all as unnoticed.
  *
- * The long form plants 200 faults in `client/`, `database/` and `jobs/`. The short one plants 5 in the backend's rules.
- * `--count` and `--area` choose others.
+ * A long run makes 200 mutations in `client/`, `database/`, and `jobs/`. A short run makes 5 in the
+ * backend's rules. Override this with `--count` and `--area`.
  *
- * Control: a test that has failed or hung must fail again, with its usual timeout, and then pass without the fault.
- * All tests also run once without faults, which records the places that each reaches.
+ * Control: a test that failed or hung must fail again with its normal timeout, and then pass
+ * without the mutation. Every test also runs once on unmodified code, to record which locations it
+ * reaches.
  */
 import { chmodSync, readFileSync } from 'node:fs';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
@@ -19,7 +21,7 @@ import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutati
 import { addProbes } from './mutants/probes.ts';
 
 export const experiment: Experiment = {
-  about: 'the tests notice small faults in the code',
+  about: 'the tests catch small bugs injected into the code (mutation testing)',
   needs: { git: 'git', unshare: 'util-linux', ip: 'iproute2', postgres: 'postgresql' },
   run,
 };

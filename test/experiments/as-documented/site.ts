@@ -114,7 +114,7 @@ async function playLateWrite(visit: Visit): Promise<boolean> {
   const guided = await readAccounts();
   await inspectLayout(visit, 'front');
 
-  // This time the late write comes between the read and the write of B.
+  // This time, the stale write arrives between B's read and B's write.
   for (const name of ['Start again', 'A: Lock', 'A: Freeze', 'B: Lock', 'A: Wake', 'B: Write']) {
     await page.getByRole('button', { name }).click();
   }

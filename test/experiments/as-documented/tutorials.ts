@@ -1,8 +1,10 @@
 /**
- * Executes the blocks of each tutorial against the packed package, on real servers, and compares the output with the page.
- * The control is the same page with one change, which must cause the harm that the page warns of.
+ * Runs each tutorial's code blocks against the package tarball and real servers, and compares the
+ * output with the page. The control makes one change to the page, which must cause the failure that
+ * the page warns about.
  *
- * `--only redis,redlock` selects pages. `--long` really runs their `npm install`.
+ * Select pages with `--only redis,redlock`. With `--long`, their `npm install` commands run for
+ * real.
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { basename, delimiter, dirname, join } from 'node:path';
@@ -44,7 +46,7 @@ export const CONTROLS = {
 };
 
 export const experiment: Experiment = {
-  about: 'the tutorials work as written, with the packed package and real servers',
+  about: 'the tutorials work as written, using the package tarball and real servers',
   needs: {
     initdb: 'postgresql',
     'redis-server': 'redis-server',

@@ -1,11 +1,13 @@
 /**
- * Shares 1,000 names among replica processes with default settings. They grow from two to eight, and are then frozen and
- * killed until two are left. The work of each name writes to Redis twice a second, without looking at its signal first.
+ * Distributes 1,000 names across replicas with default settings. The fleet grows from two processes
+ * to eight, which are then frozen and killed until two remain. Each name's task writes to Redis
+ * twice a second without checking its signal first.
  *
- * No stale write may pass the guard, and no name may go without a write for more than two TTLs. For the control, the work
- * also makes each write without the guard, to a second list. Frozen replicas must leave stale writes there, and others none.
+ * The guard must reject every stale write, and no name may go more than two TTLs without a write.
+ * As a control, each task also writes to a second, unguarded list. That list must contain stale
+ * writes from frozen replicas, and none from the others.
  *
- * `--backend` selects one backend. The long form has three rounds.
+ * Select a backend with `--backend`. A long run has three rounds.
  */
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -23,7 +25,7 @@ const REPLICA = new URL('./distribution/replica.ts', import.meta.url);
 const QUIET_MS = 3 * WRITE_EVERY_MS;
 
 export const experiment: Experiment = {
-  about: 'names that replicas share stay even, fenced and running under joins, kills and freezes',
+  about: 'distributed tasks stay balanced, fenced, and running as replicas join, crash, and freeze',
   needs: { initdb: 'postgresql', 'redis-server': 'redis-server', etcd: 'etcd-server' },
   async run(context) {
     const { backend: chosen } = context.options;
@@ -115,7 +117,7 @@ class Fleet {
     this.#remove(child.removeAllListeners('exit'), 'SIGKILL');
   }
 
-  /** Stops replicas until the others run all names, and then lets them go on. */
+  /** Pauses replicas until the others have taken over every name, and then resumes them. */
   async freeze(children: readonly ChildProcess[]): Promise<void> {
     for (const child of children) {
       this.frozenPids.add(child.pid!);

@@ -1,10 +1,10 @@
 /**
- * Makes the backend unavailable for five minutes during calls of every kind. Each call must end
- * within 100 ms after its `waitTimeout` or signal, `close` must take at most 2 s, and everything must work
- * again afterwards without a restart.
+ * Takes the backend down for five minutes while making every kind of call. Each call must settle
+ * within 100 ms of its `waitTimeout` or abort signal, and `close` must take at most 2 s. Afterward,
+ * everything must work again without a restart.
  *
- * One part simulates a backend that refuses connections and one that does not answer. The other
- * part stops and kills a real server. The control calls the backend directly, without limits.
+ * The first part simulates backends that refuse connections or never respond. The second pauses and
+ * kills a real server. The control calls the backend directly, without timeouts.
  */
 
 import { once } from 'node:events';
@@ -29,7 +29,8 @@ const STOPPED_MS = 15_000;
 const VERDICTS = { refuses: failWith('unavailable'), silent: dropRequest(OUTAGE_MS + 1) };
 
 export const experiment: Experiment = {
-  about: 'the backend gone for 5 minutes: calls end within their limits, and work again afterwards',
+  about:
+    'calls respect their timeouts during a five-minute backend outage, and work again afterward',
   async run(context: Context): Promise<Report> {
     let violations = 0;
     const violate = (what: string): void => {

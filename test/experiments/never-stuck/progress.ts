@@ -1,11 +1,15 @@
 /**
- * Never stuck: after each fault, the next waiter works within one TTL and two seconds, or `connect` fails and names the
- * remedy. A case also fails if its fault did not happen. `--backend NAME` selects the faults of one backend, `--database
- * [NAME]` those inside the transactions of one or all databases, and `--case TEXT` the cases whose names contain the text.
- * With `--background`, the clients release in the background.
+ * Checks that locks never get stuck. After each fault, either the next waiter proceeds within one
+ * TTL plus two seconds, or `connect` fails and explains the fix. A case also fails if its fault
+ * never fired.
  *
- * The control of a backend is a waiter that depends on a notification which never comes. It keeps the lock without
- * knowing it. The control of a database is a frozen holder without the guard.
+ * - `--backend NAME` runs one backend's faults.
+ * - `--database [NAME]` runs the mid-transaction faults on one database, or on all of them.
+ * - `--case TEXT` runs the cases whose names contain the text.
+ * - `--background` makes clients release locks in the background.
+ *
+ * For backends, the control is a waiter that relies on a notification that never arrives, so it
+ * holds the lock without knowing. For databases, the control is a frozen holder without the guard.
  */
 
 import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
@@ -26,7 +30,8 @@ interface Recorder {
 }
 
 export const experiment: Experiment = {
-  about: 'lost notifications, dead connections, frozen and killed holders: the next waiter works',
+  about:
+    'the next waiter proceeds despite lost notifications, dead connections, freezes, and crashes',
   needs: {
     ...BACKEND_PACKAGES,
     'redis-server': 'redis-server',

@@ -1,11 +1,16 @@
 /**
- * Upgrades the PostgreSQL schemas of backend and guard under running processes, directly and through PgBouncer.
+ * Upgrades the backend and guard schemas in PostgreSQL while processes are using them, both
+ * directly and through PgBouncer.
  *
- * Old processes keep a lock, contend for two others, write through the guard and run a schedule. New processes open with
- * one more step in each schema. No call may fail, no token may fall, and an old process must still open. Then a breaking
- * step changes the unit of tokens. All processes must stop writing and say what to do, also those that start later.
+ * Old processes hold one lock, compete for two others, write through the guard, and run a schedule.
+ * New processes then start with an extra migration step in each schema. Calls must keep succeeding,
+ * tokens must not decrease, and the old version must still be able to start.
  *
- * The control is the same last step without its line "Breaking": the processes go on, and their tokens fall.
+ * Next, a breaking step changes the unit that tokens use. Every process must stop writing and
+ * explain what to do, including processes that start later.
+ *
+ * The control applies that last step without its "Breaking" line, so the processes keep running and
+ * their tokens decrease.
  */
 import { execFile, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
@@ -37,7 +42,7 @@ type Worker = Outcome[];
 type World = Awaited<ReturnType<typeof startWorld>>;
 
 export const experiment: Experiment = {
-  about: 'the PostgreSQL schemas are upgraded while old processes hold locks and run a schedule',
+  about: 'the PostgreSQL schemas can be upgraded while old processes hold locks and run a schedule',
   needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const world = await startWorld(context);

@@ -1,8 +1,13 @@
 /**
- * Three workers bill 500 customers at an HTTP provider, which always declines five of them. The workers are killed, frozen
- * and deployed, while an operator uses every action at random. No customer may be charged twice, and after the last repairs
- * the other 495 are billed. Further shops have no operator: with keys no fault needs one, and deployments never do.
- * The control calls the provider without `job.effect`. The seed fixes the random choices, but not the timing of processes.
+ * Three workers bill 500 customers through an HTTP provider that always declines five of them. The
+ * workers are killed, frozen, and redeployed while an operator takes random actions. Nobody may be
+ * charged twice, and the other 495 customers must be billed after the final repairs.
+ *
+ * Other cases run without an operator. Deployments should never need one, and with idempotency
+ * keys, neither should any other fault.
+ *
+ * The control calls the provider without `job.effect`. The seed determines the random choices, but
+ * not process timing.
  */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -27,7 +32,7 @@ const CLICK_EVERY_MS = 100;
 
 export const experiment: Experiment = {
   about:
-    '500 customers are billed once, under faults and an operator: --database NAME --case PATTERN',
+    'faults and operator actions never bill a customer twice (--database NAME, --case PATTERN)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove, 'postgres'),
 };
@@ -82,7 +87,7 @@ async function billWithOperator(shop: Shop, random: Random): Promise<Counts> {
   );
   await shop.waitUntilIdle();
   const shown = await auditOpenCharges(shop);
-  assert(shown > 0, 'the tools had no doubt to show');
+  assert(shown > 0, 'the tools had no in-doubt effect to show');
   shop.calmProvider();
   const repairs = until(
     async () => !(await operator.repairAll()),

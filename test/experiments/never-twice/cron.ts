@@ -1,11 +1,14 @@
 /**
- * Runs schedules in several processes under faults: simulated, with one fault at each step of a run, and in real
- * processes that are killed and stopped. No run may commit twice, an interrupted run must finish, and runs must resume. Hosts
- * with different time zones must agree on when runs are due. `--part processes` runs one part only, and `--backend postgres` its
- * processes on a real server. The part `databases` does the same to `holdfast.schedule`.
+ * Tests schedules that several processes share. It injects simulated faults at each step of a run,
+ * and also kills and pauses real processes. A run must never commit twice, an interrupted run must
+ * finish, and the schedule must resume. Hosts in different time zones must agree on when runs are
+ * due.
  *
- * Control: the same effects without the file guard, or outside the transaction. A process that was stopped then
- * writes its bill although another process has taken over the run.
+ * `--part processes` runs just that part, and `--backend postgres` points its processes at a real
+ * server. The `databases` part applies the same faults to `holdfast.schedule`.
+ *
+ * Control: the same writes without the file guard, or outside the transaction. A paused process
+ * then writes its bill even though another process took over the run.
  */
 
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
@@ -28,7 +31,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'schedules of several processes: no run commits twice, and runs resume after every fault',
+  about: 'a scheduled run never commits twice across processes, and runs resume after every fault',
   needs: { ...BACKEND_PACKAGES, ...STORE_PACKAGES },
   async run(context: Context): Promise<Report> {
     const { part } = context.options;

@@ -1,8 +1,13 @@
 /**
- * A process charges a customer at an HTTP provider, with default settings and no backend. It is killed and paused at each
- * step, while another process takes over. Fleets meet the faults of `jobs/charge-cases.ts`. No customer may be charged
- * twice. Only a response that no living process or database has may be in doubt, and with a key or `recover` none may.
- * The control is the same job without `job.effect`. Two further controls show the faults against which only a key helps.
+ * A process charges a customer through an HTTP provider, with default settings and no lock backend.
+ * It's killed or paused at each step while another process takes over. Fleets of workers also go
+ * through the faults in `jobs/charge-cases.ts`.
+ *
+ * Nobody may be charged twice. An effect may be in doubt only if neither a live process nor the
+ * database has its response, and never if it has an idempotency key or `recover`.
+ *
+ * The control is the same job without `job.effect`. Two more controls show faults that only an
+ * idempotency key protects against.
  */
 import assert from 'node:assert/strict';
 import type { Experiment } from '../../../scripts/experiment.ts';
@@ -27,7 +32,7 @@ const THOROUGH = { 'holdfast.effect': 'no key', 'job.effect': 'key' } as const;
 
 export const experiment: Experiment = {
   about:
-    'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
+    'an effect is never retried blindly after a fault at any step (--database NAME, --case PATTERN)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };
@@ -148,7 +153,7 @@ async function checkLateCall(scene: Scene): Promise<Counts> {
     [...(await scene.readRows())(name), ...responses],
     place.provider.account(name).receipts,
   );
-  return { 'control: with recover in place of a key, charged again and reported': 1 };
+  return { 'control: with recover instead of a key, charged again and reported': 1 };
 }
 
 async function runControl(stage: Stage, scene: Scene): Promise<Counts> {

@@ -1,7 +1,11 @@
 /**
- * Processes import pages as jobs, with default settings and no backend. A process is killed and paused at each step of
- * starting a job, taking it, storing a page and finishing, and the response to each of its writes is lost. Fleets meet the
- * faults of `jobs/import-cases.ts`. Every page must be stored once. The control stores its pages outside `job.saveCheckpoint`.
+ * Runs paginated imports as jobs, with default settings and no lock backend. A process is killed or
+ * paused at each step of enqueuing a job, claiming it, storing a page, and finishing. We also drop
+ * the response to each write, and put fleets of workers through the faults in
+ * `jobs/import-cases.ts`.
+ *
+ * Every page must be stored exactly once. The control stores its pages outside
+ * `job.saveCheckpoint`.
  */
 import assert from 'node:assert/strict';
 import type { Experiment } from '../../../scripts/experiment.ts';
@@ -20,11 +24,14 @@ import type { Scene } from './jobs/scene.ts';
 import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { unlessStuck, until } from './jobs/waiting.ts';
 
-/** Jobs are taken in the background, where any further request may belong to a poll. */
+/**
+ * Jobs are claimed in the background, so any other request at that stage might come from a poll.
+ */
 const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
 export const experiment: Experiment = {
-  about: 'jobs store every page once, under faults at each step: --database NAME --case PATTERN',
+  about:
+    'import jobs store each page once despite a fault at any step (--database NAME, --case PATTERN)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };

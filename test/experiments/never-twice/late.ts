@@ -1,10 +1,11 @@
 /**
- * Delivers each request of every primitive twice, the second time up to a minute after the sender gave
- * up. The duplicate must have no effect: no second holder, no lost permit, no name that stays
- * taken, no wrong count.
+ * Delivers every primitive's requests twice, with the duplicate arriving up to a minute after the
+ * sender gave up. A duplicate must not create a second holder, lose a permit, leave a name taken,
+ * or change a count.
  *
- * The short form runs in memory, the long form on every backend. The controls wrap bugs that our own
- * primitives have had. With `--background`, the clients release in the background.
+ * A short run uses the memory backend, and a long run uses every backend. The controls reintroduce
+ * bugs that our own primitives once had. With `--background`, clients release locks in the
+ * background.
  */
 
 import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
@@ -17,7 +18,7 @@ const CONTROL_RUNS = 300;
 const SHOWN_MAX = 20;
 
 export const experiment: Experiment = {
-  about: 'every request of every primitive delivered twice, the second time up to a minute late',
+  about: 'duplicate requests have no effect on any primitive, even when they arrive a minute late',
   needs: BACKEND_PACKAGES,
   async run(context: Context): Promise<Report> {
     const { long, options, log } = context;

@@ -1,9 +1,10 @@
 /**
- * Breaks the connection at each request of a sequence in turn, after the commit and before the
- * answer. Every primitive must give the same result as without the fault: tokens that rise, the same values, and the
- * same records and lock requests left behind. It runs on the memory backend, and beneath the etcd adapter.
+ * Drops the connection at each request in a sequence, after the commit but before the response.
+ * Every primitive must behave as it would without the fault: tokens increase, values match, and the
+ * same records and lock requests remain. Faults are injected on the memory backend and below the
+ * etcd adapter.
  *
- * The control retries like a naive client.
+ * The control retries the way a naive client would.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -27,7 +28,7 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { repeatLostWrites } from '../../suites/simulation/planted-bugs.ts';
 
 const GIVE_UP_MS = 3_600_000;
-/** Until then a lock request has joined its queue, also if its first requests were lost. */
+/** Long enough for a lock request to join its queue, even if the first attempts are lost. */
 const WAIT_MS = 60_000;
 
 /** Selects the requests that fail, by index, and whether they reach the backend. */
@@ -179,7 +180,7 @@ async function sequence(
   const last = await a.acquire('lock');
   seen['lock, last'] = tokens.describe(last.token);
   await last.release();
-  // Releases continue in the background if the backend does not answer.
+  // Releases continue in the background if the backend doesn't respond.
   await sleep(clock, 2 * WAIT_MS);
 }
 
@@ -191,7 +192,7 @@ function differences(wanted: Outcome, seen: Outcome): string[] {
 }
 
 export const experiment: Experiment = {
-  about: 'an answer lost at every request: same tokens, same values, nothing done twice',
+  about: "losing the response to a request doesn't change the result or apply anything twice",
   async run({ log }: Context): Promise<Report> {
     const results = { runs: 0, 'runs without their fault': 0, 'runs that differ': 0 };
     let wrongControls = 0;

@@ -18,7 +18,8 @@ import { countLostUpdates } from './ordering/history.ts';
 import { runWorkload } from './ordering/workload.ts';
 
 export const experiment: Experiment = {
-  about: 'jobs with one ordering key run one at a time and in order, under faults: --only DATABASE',
+  about:
+    'jobs that share an ordering key run one at a time and in order despite faults (--only DATABASE)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run(context) {
     const { only, ...options } = context.options;

@@ -1,6 +1,7 @@
 /**
- * Runs Vendure and Medusa from npm with the plug-ins of `examples/`, and the default TTL. Frozen processes must do no harm,
- * and must do harm without `follow`. Then ordinary work must succeed under `follow`. `--only NAME` selects one application.
+ * Runs Vendure and Medusa from npm, with the plugins in `examples/` and the default TTL. Frozen
+ * processes must be harmless with `follow`, and must corrupt data without it. Everyday operations
+ * must also succeed under `follow`. Select an application with `--only NAME`.
  */
 import { cpSync } from 'node:fs';
 import type { Context, Experiment, Report, Results } from '../../../scripts/experiment.ts';
@@ -14,7 +15,7 @@ import { isolated } from '../support/hosts.ts';
 const APPLICATIONS = { vendure, medusa };
 
 export const experiment: Experiment = {
-  about: 'frozen workers of Vendure and Medusa do no harm, with no service changed',
+  about: 'frozen Vendure and Medusa workers are fenced off without any changes to service code',
   needs: POSTGRES_NEEDS,
   async run(context) {
     const { only } = context.options;

@@ -1,8 +1,9 @@
 /**
- * Takes the lock from service code that knows nothing of Holdfast, 200 times for each client on `pg`, route and isolation
- * level. Meanwhile 50 other requests share its pool of four. The control takes the same locks without `follow`.
+ * Takes the lock away from service code that doesn't know about Holdfast, while 50 other requests
+ * share its four-connection pool. This happens 200 times for each combination of `pg`-based client,
+ * route, and isolation level. The control takes the same locks without `follow`.
  *
- * `--clients Knex,Prisma` runs only these.
+ * Select clients with `--clients Knex,Prisma`.
  */
 
 import { join } from 'node:path';
@@ -25,8 +26,7 @@ const CREATE_SALES = `create table sales (id serial primary key, seat text uniqu
   insert into sales (seat) select md5(n::text) from generate_series(1, 50000) n; analyze sales`;
 
 export const experiment: Experiment = {
-  about:
-    'unchanged service code loses no update under holdfast.follow, and other requests notice nothing',
+  about: 'holdfast.follow prevents lost updates in unchanged code without affecting other requests',
   needs: {
     initdb: 'postgresql',
     pgbouncer: 'pgbouncer',
@@ -39,7 +39,8 @@ export const experiment: Experiment = {
     const control: Record<string, string> = {};
     let [ok, broke] = [true, true];
     for (const client of context.options.clients?.toString().split(',') ?? Object.keys(CLIENTS)) {
-      // Each side has a process of its own, because the hook and some libraries patch for good.
+      // Each side runs in a separate process, because the hook and some libraries apply permanent
+      // patches.
       const run = async (side: 'follow' | 'control'): Promise<Answer> => {
         const program = new URL('follow/replica.ts', import.meta.url);
         const args = [client, side, JSON.stringify(settings), String(context.seed)];

@@ -1,7 +1,10 @@
 /**
- * Two processes each read, change and write one text through `withLock`. The old holder is stopped at each of its
- * steps, loses the lock, and is resumed at each step of its successor. It never notices the loss, so the resource must
- * refuse it. No acknowledged update may be lost, and no rejected one applied. The control reads before it fences.
+ * Two processes read, modify, and write the same string through `withLock`. The old holder is
+ * paused at each of its steps, loses the lock, and resumes at each of its successor's steps. It
+ * never notices the loss, so the resource has to reject it.
+ *
+ * Acknowledged updates must survive, and rejected updates must not be applied. The control reads
+ * before it fences.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
@@ -37,8 +40,7 @@ interface Result {
 }
 
 export const experiment: Experiment = {
-  about:
-    'withLock, with the old holder stopped at each step and resumed at each of the new one: --guard NAME',
+  about: "withLock doesn't lose updates, wherever the old holder pauses and resumes (--guard NAME)",
   needs: {
     ...STORE_PACKAGES,
     initdb: 'postgresql',

@@ -1,8 +1,9 @@
 /**
- * Crashes every guard at each step between mark and effect. Afterwards the mark must not be behind
- * the data, and a token older than the data must be refused.
+ * Crashes every guard at each step between advancing the high-water mark and writing the data.
+ * Afterward, the mark must not be behind the data, and any token older than the data must be
+ * rejected.
  *
- * The control raises the mark after the effect, which is the obvious order and wrong.
+ * The control uses the obvious but wrong order, and advances the mark after the write.
  */
 
 import { spawn } from 'node:child_process';
@@ -23,7 +24,7 @@ const PACKAGES: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'a crash at every step: the mark is never behind the data: --guard NAME (default all)',
+  about: 'a crash at any step never leaves the high-water mark behind the data (--guard NAME)',
   async run(context: Context): Promise<Report> {
     const guards = GUARDS.filter((name) => (context.options.guard ?? name) === name);
     if (guards.length === 0) throw new Error(`--guard is one of ${GUARDS.join(', ')}`);

@@ -1,10 +1,11 @@
 /**
- * Three replicas start together, each with `holdfast migrate` and a real tool. The migrating one is stopped with all
- * its processes, and the others take over. When it wakes, it has one step more than they had, as after a deployment
- * that was rolled back, and it starts its tool again if that fails.
+ * Three replicas start at once, each running a real migration tool under `holdfast migrate`. The
+ * one that's migrating is paused along with its child processes, and the others take over. When it
+ * wakes up, it has one more migration than they did, as it would after a rolled-back deployment. It
+ * also reruns its tool if the tool fails.
  *
- * Except in one case, it cannot learn that it has lost the lock, so only the database can refuse it. The control is
- * `holdfast run`: the same lock, without the fence.
+ * In all but one case, the replica can't tell that it lost the lock, so only the database can
+ * reject it. The control uses `holdfast run`, which takes the same lock without fencing.
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -43,7 +44,7 @@ const GATE = 'select pg_advisory_xact_lock_shared(1)';
 const LATE_STEP = ['alter table journal add late int', 'insert into journal (step) values (4)'];
 
 export const experiment: Experiment = {
-  about: 'a paused Knex or Drizzle Kit changes neither schema nor data after a takeover',
+  about: "a paused Knex or Drizzle Kit migration can't change the schema or data after a takeover",
   needs: { initdb: 'postgresql', ps: 'procps' },
   async run(context) {
     const server = await startPostgres();

@@ -1,10 +1,10 @@
 /**
- * Runs the same faults and the guard suite with each client of each database. On PostgreSQL, the clients also go through
- * PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the locks are in the same database. On MySQL
- * and MariaDB, the locks are in Redis.
+ * Runs the same faults and the guard suite with every database client. On PostgreSQL, clients also
+ * connect through PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the
+ * locks live in the same database. On MySQL and MariaDB, the locks live in Redis.
  *
- * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers,
- * for the clients that `--tests` names.
+ * `--installed` skips Prisma 6 and MikroORM 7, and `--clients Knex,Prisma` selects clients.
+ * `--long` adds the driver tests for the clients listed in `--tests`.
  */
 
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -53,7 +53,10 @@ interface World extends Database {
   close(): Promise<void>;
 }
 
-/** The default would be the minute of the client's TTL, which slow work would have to outlast. */
+/**
+ * The default is the client's one-minute TTL, and the slow callback would have to run longer than
+ * that.
+ */
 const IDLE_MS = 4_000;
 
 /** What one shop has seen, with the guard and in the control. */
@@ -95,7 +98,7 @@ const MYSQL_PARTS: typeof PARTS = {
 
 export const experiment: Experiment = {
   about:
-    'no client of PostgreSQL, MySQL, MariaDB, SQLite or MongoDB loses an update under its guard',
+    'guards prevent lost updates with each PostgreSQL, MySQL, MariaDB, SQLite, and MongoDB client',
   needs: {
     initdb: 'postgresql',
     pgbouncer: 'pgbouncer',
@@ -197,7 +200,7 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   const clients = Object.keys(clientsOf(urls[0])).filter((name) => wanted?.includes(name) ?? true);
   if (clients.length === 0)
     throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
-  // The lease outlasts the restart. Otherwise the schedule itself would run the run again.
+  // The lease has to survive the restart. Otherwise, the schedule itself would retry the run.
   const lockClient = await connect(locks, { ttl: '60s', log: () => {} });
   const shops = await openShops(lockClient, clients, urls);
   const open = [...shops];
@@ -286,7 +289,7 @@ function bookTogether(world: World): Promise<Seen[]> {
   });
 }
 
-/** The old holder shows its grant as text, so that only the database can refuse it. */
+/** The old holder passes a serialized grant, so only the database can reject it. */
 function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Seen[]> {
   return compare(
     world,

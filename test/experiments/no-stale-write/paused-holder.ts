@@ -1,10 +1,10 @@
 /**
- * Pauses lock holders past their lease. Five processes change a real resource under a lock on a
- * real etcd (TTL 2 s). Every few seconds the holder is stopped (SIGSTOP) between its read and its
- * write, until its lease has expired and others have written. Then it continues and writes.
+ * Pauses lock holders until their leases expire. Five processes update a real resource under a lock
+ * in etcd, with a 2 s TTL. Every few seconds, the holder gets SIGSTOP between its read and its
+ * write. Once its lease has expired and others have written, it resumes and writes.
  *
- * In the control, without the guard, that write takes effect and destroys acknowledged work. The
- * guard must refuse it.
+ * The guard must reject that write. In the unguarded control, the write succeeds and destroys
+ * acknowledged updates.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -32,7 +32,7 @@ const PACKAGES: Readonly<Partial<Record<GuardName, Readonly<Record<string, strin
 
 export const experiment: Experiment = {
   about:
-    'a holder stopped past its TTL writes late: --guard postgres|redis|file|http|object|stream|cache',
+    "a paused holder's stale write is rejected (--guard postgres|redis|file|http|object|stream|cache)",
   needs: { etcd: 'etcd-server' },
   async run(context: Context): Promise<Report> {
     const { options, long, log } = context;
@@ -52,7 +52,7 @@ export const experiment: Experiment = {
     const held =
       guarded['stale effects'] === 0 &&
       guarded['lost acknowledged effects'] === 0 &&
-      guarded['late writes refused'] > 0 &&
+      guarded['stale writes rejected'] > 0 &&
       guarded['acknowledged effects'] > 0;
     return { ok: held && broke, results: { guard, ...guarded }, control: { broke, ...control } };
   },
@@ -62,7 +62,7 @@ type Outcome = Record<
   | 'seconds'
   | 'times stopped'
   | 'acknowledged effects'
-  | 'late writes refused'
+  | 'stale writes rejected'
   | 'stale effects'
   | 'lost acknowledged effects',
   number
@@ -126,7 +126,7 @@ async function runPhase(
       seconds,
       'times stopped': stopped,
       'acknowledged effects': done.length,
-      'late writes refused': refused,
+      'stale writes rejected': refused,
       ...verdict,
     };
   } finally {

@@ -1,12 +1,17 @@
 /**
- * A content network with three regions. Each has a backend of its own, which elects its purge leader, and two caches: nginx and Varnish.
- * One global backend, an etcd cluster, numbers the changes of each page. In each round two regions change a page at the same time while the
- * third one is cut off. When it is back, it gets their purges in the wrong order. Then the leader of the global backend and a purge leader
- * are killed. At last, a purge leader is killed while it sends a purge.
- * Requirements: no cache shows older content after newer, each purge ends with the names of the caches that have not confirmed it, and
- * the next leader repeats the purge of a killed one.
+ * Tests a CDN with three regions. Each region has two caches (nginx and Varnish) and a local
+ * backend that elects its purge leader. A global etcd cluster assigns a version number to each page
+ * change.
  *
- * The control is a copy of the page in the same caches, whose purges and contents pass without a look at their numbers.
+ * In each round, two regions change a page concurrently while the third is cut off. When the third
+ * reconnects, it receives their purges out of order. Next, the etcd leader and a purge leader are
+ * killed. Finally, a purge leader is killed while sending a purge.
+ *
+ * A cache must never revert to older content, each purge must report the caches that didn't confirm
+ * it, and a new leader must retry its predecessor's interrupted purge.
+ *
+ * The control is a copy of the page in the same caches, with no version checks on its purges or
+ * content.
  */
 import type { Context, Experiment, Report, Results } from '../../../scripts/experiment.ts';
 import { quantile } from '../support/child.ts';
@@ -19,7 +24,8 @@ const DISTANCE_MS = 150;
 const ROUND_TRIPS = 5;
 
 export const experiment: Experiment = {
-  about: 'purges in three regions: no cache goes back, and the silent ones are named',
+  about:
+    'caches in three regions never revert to older content, and purges report unresponsive caches',
   needs: CACHE_NEEDS,
   run: (context) =>
     purge(context, Number(context.options.rounds ?? (context.long ? LONG_ROUNDS : 1))),

@@ -1,8 +1,8 @@
 /**
- * Fuzzes the signed tokens that a guard verifies and the keys that it fetches from a server.
+ * Fuzzes the signed tokens that a guard verifies, and the keys that it fetches from a server.
  *
- * Runs for 10 s; in the long form for 11 minutes, or `--minutes N`. Control: guards with one fault
- * each, which the same fuzzer must find.
+ * A short run takes 10 s, and a long run takes 11 minutes. Override this with `--minutes N`. The
+ * controls are guards with one bug each, which the same fuzzer must find.
  */
 
 import {
@@ -41,7 +41,6 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about:
-    'signed tokens altered, mixed and invented, against a twin that knows every one (--minutes N)',
+  about: 'guards reject signed tokens that a fuzzer has altered, spliced, or forged (--minutes N)',
   run,
 };

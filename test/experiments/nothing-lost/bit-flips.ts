@@ -1,9 +1,9 @@
 /**
- * Flips one random bit of a checkpoint, of the journal or of the progress file, then reads the whole
- * store by scan and by key. The store must either answer correctly or refuse. A wrong answer or a
- * crashed process is a failure. The files are those of a store in use, as a crash leaves them.
+ * Flips a random bit in a checkpoint, the journal, or the progress file, and then reads the whole
+ * store by scan and by key. The store must return correct data or an error. Wrong data or a crash
+ * fails the test. The files come from a live store, in the state that a crash would leave them in.
  *
- * The control skips the checksums and must read something wrong.
+ * The control skips checksums, and must read wrong data.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -33,7 +33,7 @@ const SIZES: InternalFileOptions = {
 };
 
 export const experiment: Experiment = {
-  about: 'flip bits over all files of a store; no wrong answer',
+  about: "a flipped bit in a store's files never causes a read to return wrong data",
   run,
 };
 

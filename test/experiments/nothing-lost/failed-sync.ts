@@ -1,10 +1,11 @@
 /**
- * Makes the kernel lose a write. The disk below the file system is full, the sync fails, and the
- * pages stay in memory, marked as clean. The next sync succeeds and writes nothing. Whatever the
- * store shows after it was reopened must be on the disk nevertheless, as a simulated power cut
- * verifies.
+ * Makes the kernel lose a write. When the device under the file system is full, a sync fails but
+ * the pages stay in memory, marked as clean. The next sync then succeeds without writing anything.
+ * Even so, everything that the reopened store returns must be on disk, which we verify with a
+ * simulated power failure.
  *
- * The control syncs the same file again without writing. There the shown data must be lost.
+ * The control syncs the file again without rewriting it, and must lose data that it already
+ * returned.
  */
 import { spawnSync } from 'node:child_process';
 import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
@@ -28,7 +29,8 @@ const LARGE_BYTES = 1_400_000;
 const SYNC_THREADS: readonly SyncThread[] = ['main', 'pool'];
 
 export const experiment: Experiment = {
-  about: 'a failed sync leaves pages that look clean; what is shown later is durable (needs root)',
+  about:
+    "everything a store returns when it's reopened after a failed sync is durable (needs root)",
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
   run,
 };

@@ -1,10 +1,10 @@
 /**
- * Fills a small disk while another program takes the last free bytes. Puts are refused; deletions,
- * revocations, renewals and compaction keep working. Meanwhile the process is killed and restarted
- * many times, or stopped, so that another one takes over before it continues. When space is available again, puts work without a restart, and nothing is lost.
+ * Fills a small disk while another program grabs the last free bytes. Puts must be rejected, while
+ * deletes, revocations, renewals, and compaction keep working. The process is repeatedly killed and
+ * restarted, or paused until another process takes over. Once space is available, puts must work
+ * without a restart, and nothing may be lost.
  *
- * The control removes the disk space that the store has reserved. There the store must stop
- * working.
+ * The control removes the store's reserved disk space, which must make the store stop working.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import {
@@ -46,7 +46,8 @@ const CONTINUED_MS = 200;
 const DELETES_MIN = 500;
 
 export const experiment: Experiment = {
-  about: 'a full disk: puts are refused, all else goes on, nothing is lost (needs root)',
+  about:
+    'on a full disk, puts are rejected, other operations work, and nothing is lost (needs root)',
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
   run: inEachFormat(run),
 };
@@ -60,7 +61,7 @@ async function run(context: FormatContext): Promise<Report> {
     const disk = mountDisk(context, kind);
     const counts = await new Trial(context, program, { disk, kind }).run();
     isRight &&=
-      counts.lost === 0 && counts.deletes! >= DELETES_MIN && counts['puts afterwards'] === 100;
+      counts.lost === 0 && counts.deletes! >= DELETES_MIN && counts['puts afterward'] === 100;
     isRight &&=
       counts['takeovers on the full disk']! > 0 && counts['times that the disk was full']! > 0;
     isRight &&= kind === 'ext4' || counts['segments of the journal used']! > 1;
@@ -156,7 +157,7 @@ class Trial {
         ...sums,
         deletes: this.#deleted.size,
         'segments of the journal used': segments,
-        'puts afterwards': accepted!,
+        'puts afterward': accepted!,
         lost: await this.#countLost(),
       };
     } finally {
@@ -279,7 +280,7 @@ class Load {
   #next(): Promise<Counts> {
     return new Promise((resolve, reject) => {
       const alarm = setTimeout(
-        () => reject(new Error(`the process did not answer within ${COMMAND_MS_MAX / 1_000} s`)),
+        () => reject(new Error(`the process didn't respond within ${COMMAND_MS_MAX / 1_000} s`)),
         COMMAND_MS_MAX,
       );
       this.#answer = (answer) => {

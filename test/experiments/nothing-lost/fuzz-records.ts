@@ -1,9 +1,9 @@
 /**
- * Fuzzes the readers of stored data: journals, checkpoints, the changes in a batch, and backups.
+ * Fuzzes the code that reads journals, checkpoints, batched changes, and backups.
  *
- * Each target runs for 4 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
- * selects one. Control: for each target a reader without its checks, whose errors the fuzzer must
- * find.
+ * Each target runs for 4 s, or 11 minutes in a long run. Override this with `--minutes N`, and
+ * select a target with `--target NAME`. Each target's control is a reader without validation, which
+ * the fuzzer must catch.
  */
 
 import { fuzzRecords, recordsTargets } from '../../../packages/etcd/test/security/fuzz-records.ts';
@@ -46,6 +46,6 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'journals, checkpoints and backups altered (--minutes N for each)',
+  about: 'fuzzes the code that reads journals, checkpoints, and backups (--minutes N per target)',
   run,
 };

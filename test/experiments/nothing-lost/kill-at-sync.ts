@@ -1,12 +1,12 @@
 /**
- * Kills the process at every write, sync, rename, link and removal of a scripted workload. Then
- * reopens the store and checks that every acknowledged write is there.
+ * Kills the process at every write, sync, rename, link, and unlink in a scripted workload. It then
+ * reopens the store and checks that every acknowledged write survived.
  *
- * The workload takes over from an owner that still runs, writes checkpoints and changes segments.
- * The previous owner writes once more after each kill. The long form repeats this with syncs on the
- * main thread and on another thread.
+ * The workload takes over from a live owner, writes checkpoints, and switches segments. The
+ * previous owner writes once more after each kill. A long run covers syncs on both the main thread
+ * and a separate thread.
  *
- * The control acknowledges before the write and must lose data.
+ * The control acknowledges before writing, and must lose data.
  */
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -76,7 +76,7 @@ function newTally(): Tally {
 }
 
 export const experiment: Experiment = {
-  about: 'kill the process at every write and sync; nothing acknowledged is lost',
+  about: 'acknowledged writes survive when the process is killed at any write or sync',
   needs: { strace: 'strace' },
   run: inEachFormat(run),
 };

@@ -1,11 +1,11 @@
 /**
- * Simulates power cuts. The store is on an ext4 image on a loop device. The process is stopped
- * under load, and a copy of the image, which holds what reached the "disk", is mounted and opened.
- * Everything that was acknowledged before the copy began must be there.
+ * Simulates power failures, using a store in an ext4 image on a loop device. We pause the process
+ * under load and copy the image, which only contains what reached the "disk". The mounted copy must
+ * have every write that was acknowledged before copying began.
  *
- * There are two controls. Of two files written just before the cut, only the synced one may be in
- * the copy, which shows that the cut is real. And if `fdatasync` does nothing, the same load must
- * lose data.
+ * There are two controls. The first writes two files just before the failure, and only the synced
+ * file may survive, which shows that the simulation works. The second makes `fdatasync` a no-op,
+ * and must lose data under the same load.
  */
 import { type SpawnSyncReturns, spawnSync } from 'node:child_process';
 import {
@@ -32,7 +32,7 @@ import { start, strace, verify } from './durability/supervisor.ts';
 const IMAGE_BYTES = 96 * 2 ** 20;
 
 export const experiment: Experiment = {
-  about: 'cut the power under load; nothing acknowledged is lost (needs root)',
+  about: 'acknowledged writes survive a simulated power failure under load (needs root)',
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount', strace: 'strace' },
   run: inEachFormat(run),
 };

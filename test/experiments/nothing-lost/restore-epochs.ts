@@ -1,9 +1,9 @@
 /**
- * Restores random older backups into the same directory many times, or copies older files back.
- * Every later token must be greater than every token that any lost epoch ever issued. Some copies
- * are written into the same files, like a snapshot of the disk, which nothing in the directory shows.
+ * Repeatedly restores random old backups into one directory, or copies old files back into it.
+ * Every new token must be higher than all the tokens from the lost epochs. Some copies overwrite
+ * files in place, like a disk snapshot, so the directory shows no sign of the restore.
  *
- * The control does this with a clock before 2020. It must issue a token twice.
+ * The control sets the clock to before 2020, and must issue a duplicate token.
  */
 import {
   cpSync,
@@ -23,7 +23,7 @@ import type { Experiment, Report } from '../../../scripts/experiment.ts';
 import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 
 export const experiment: Experiment = {
-  about: 'restore older backups; every later token is above every token ever issued',
+  about: 'after an old backup is restored, new tokens are higher than every token issued before',
   run: inEachFormat(run),
 };
 

@@ -1,13 +1,13 @@
 /**
- * Four processes share one directory without a server. They take locks and write while the owner of
- * the directory is killed, or stopped until another process has taken over, and then continued. The
- * store writes checkpoints all the time, so many stops hit one.
+ * Four processes share a directory without a server. They take locks and write while the
+ * directory's owner is killed, or paused until another process takes over. The store writes
+ * checkpoints constantly, so many pauses interrupt one.
  *
- * No write may be lost that the present or a former owner has acknowledged. Tokens may only rise, no
- * late holder may write, and every takeover should complete within a second.
+ * Writes acknowledged by any current or former owner must survive. Tokens must keep increasing,
+ * stale holders must not write, and each takeover should finish within a second.
  *
- * Control: the same writes, in the same order, on a register without a guard. There a holder that
- * was stopped past its lease overwrites newer values.
+ * Control: the same writes go to an unguarded register in the same order. There, a holder that was
+ * paused past its lease overwrites newer values.
  */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -22,11 +22,11 @@ const TTL_MS = 1_500;
 const TAKEOVER_MS_MAX = 1_000;
 /** A takeover that takes longer counts as missing. */
 const TIMEOUT_MS = 20_000;
-/** The pause between two faults, in which all processes work again. */
+/** The time between faults, which lets every process get back to work. */
 const PAUSE_MS = 400;
 
 export const experiment: Experiment = {
-  about: 'processes on one directory lose nothing while its owner is killed and stopped',
+  about: "processes that share a directory don't lose writes when its owner is killed or paused",
   run,
 };
 
@@ -143,7 +143,7 @@ async function report(context: Context, workers: WorkerPool, injected: Faults): 
     'writes with an unknown outcome': workers.unknown,
     'acknowledged writes lost': missing.length,
     'register updates accepted': workers.accepted,
-    'late writes refused': workers.refused,
+    'stale writes rejected': workers.refused,
     'register updates lost': workers.lost.guarded,
     'two-holder moments': workers.twoHolders,
     'unexpected errors': workers.errors.length,

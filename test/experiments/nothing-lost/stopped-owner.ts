@@ -1,10 +1,9 @@
 /**
- * Stops an owner of a store at each of its system calls. Another process takes over and writes.
- * Then the stopped process continues with whatever it was about to do. No write acknowledged by
- * either may be lost. The stopped process has itself taken over the store, so it is also stopped
- * before its first batch.
+ * Pauses a store's owner at each system call. Another process takes over and writes, and then the
+ * old owner resumes where it left off. Writes acknowledged by either process must survive. The old
+ * owner also got the store through a takeover, so some pauses happen before its first batch.
  *
- * The control never checks whether it still owns the store. It must lose acknowledged writes.
+ * The control never checks whether it still owns the store, and must lose acknowledged writes.
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -37,7 +36,7 @@ const SIZES: InternalFileOptions = {
 };
 
 export const experiment: Experiment = {
-  about: 'stop an owner anywhere, take over, let it go on; nothing acknowledged is lost',
+  about: "acknowledged writes survive when a store's owner is paused, replaced, and then resumed",
   needs: { strace: 'strace' },
   run: inEachFormat(run),
 };

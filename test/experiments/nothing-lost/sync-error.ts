@@ -1,9 +1,9 @@
 /**
- * Lets one system call fail, or all from one on: a write, a sync, a rename, or a removal. After a
- * failed sync the store must acknowledge nothing, and the process must survive and report the
- * error. The reopened store must hold every acknowledged write.
+ * Makes a write, sync, rename, or unlink fail, either once or from that point on. After a failed
+ * sync, the store must stop acknowledging writes, and the process must survive and report the
+ * error. The reopened store must contain every acknowledged write.
  *
- * The control takes an error for a success and must lose data.
+ * The control treats errors as successes, and must lose data.
  */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,8 +23,8 @@ const PUTS = 50;
 /** The fourth file is removed after about 110 puts. All other fourth calls come much earlier. */
 const PUTS_FOR_UNLINK = 150;
 /**
- * The calls that fail in the short form. A process makes only one symbolic link, and the third rename is that of a file
- * which becomes a checkpoint.
+ * The system calls that fail in a short run. A process creates only one symbolic link, and its
+ * third rename turns a file into a checkpoint.
  */
 const FEW: { readonly [call: string]: readonly number[] | undefined } = {
   symlink: [1],
@@ -39,7 +39,8 @@ const SIZES: InternalFileOptions = {
 };
 
 export const experiment: Experiment = {
-  about: 'the disk fails; nothing more is acknowledged, nothing acknowledged is lost',
+  about:
+    'after a disk failure, a store stops acknowledging writes and keeps the ones it acknowledged',
   needs: { strace: 'strace' },
   run: inEachFormat(run),
 };
@@ -108,14 +109,14 @@ async function run(context: FormatContext): Promise<Report> {
     ok: tally.failures > 0 && faults === 0 && control.lost > 0,
     results: {
       runs: tally.runs,
-      'runs in which calls were refused': tally.failures,
+      'runs with rejected calls': tally.failures,
       'acknowledged writes': tally.acknowledged,
       'acknowledged writes lost': tally.lost,
       'revisions reused': tally.reused,
       'runs with an acknowledgement after the failure': tally.acknowledgedAfterError,
       'processes that died': tally.died,
       'processes that hung': tally.hung,
-      'stores refused afterwards': tally.refused,
+      'stores rejected afterward': tally.refused,
       'codes of the errors': [...tally.codes].join(', '),
     },
     control: {

@@ -1,8 +1,8 @@
 /**
- * Delays one kind of disk operation at a time. No answer, no read and no watch may show a write
- * before the last call that makes it durable has returned.
+ * Delays one kind of disk operation at a time. Responses, reads, and watches must not reveal a
+ * write until the last system call that makes it durable returns.
  *
- * The control reads the table in memory, where a reader must see the write early.
+ * The control reads the in-memory table, and must see the write too early.
  */
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ import type { VisibilityTimes } from './durability/visibility.ts';
 const DELAY_MS = 300;
 
 export const experiment: Experiment = {
-  about: 'a slow disk: nothing is read, watched or acknowledged before it is durable',
+  about: "on a slow disk, a write isn't visible or acknowledged until it's durable",
   needs: { strace: 'strace' },
   run,
 };

@@ -1,16 +1,21 @@
 /**
- * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
- * killed and deployed anew, and their backend restarts and fails over. No money may be lost or doubled, and work must go on
- * after each fault. The money is in a database of its own. No scheduled run may commit twice, and
- * runs must resume after each fault.
+ * Real processes transfer money and share a schedule, using only the public lock and guard APIs.
+ * They're paused, killed, and redeployed while their backend restarts and fails over. Money must
+ * never be lost or duplicated, and a scheduled run must never commit twice. Transfers and runs must
+ * resume after each fault. The money lives in a separate database, called the bank.
  *
- * `--backend` names a backend to start (`support/backends.ts`). With a URL instead, only the processes have faults. The short
- * form makes each fault once. The long one goes on for five minutes on each backend, or for `--seconds`. `--bank` names the
- * database. Without `--backend` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
- * Only the bank `mongodb-cluster` has faults itself: it has three members, whose primary steps down.
- * With `--background`, the clients release in the background.
+ * - `--backend` picks a backend to start (see `support/backends.ts`). If you pass a URL instead,
+ *   faults only affect the processes.
+ * - `--bank` picks the database. Only `mongodb-cluster` gets faults too: it has three members, and
+ *   its primary steps down.
+ * - `--background` makes clients release locks in the background.
  *
- * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
+ * Without `--backend` or `--bank`, the bank is PostgreSQL, followed by MySQL and MongoDB with locks
+ * in Redis. A short run injects each fault once. A long run lasts five minutes per backend, unless
+ * you pass `--seconds`.
+ *
+ * Control: the same processes and locks without the guard, so a paused holder overwrites newer
+ * balances.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
@@ -34,11 +39,14 @@ type BankName = (typeof BANKS)[number];
 /** So many follow each other that some meet an open transaction. */
 const STEP_DOWNS = 4;
 const LONG_SECONDS = 300;
-/** A late write does no harm if the balances happen to be the same again. */
+/**
+ * The control may need several pauses, because a stale write is harmless if the balances happen to
+ * match again.
+ */
 const CONTROL_PAUSES_MAX = 3;
 
 export const experiment: Experiment = {
-  about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
+  about: "bank transfers don't lose money during pauses, crashes, deployments, and failovers",
   needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
   async run(context) {
     const results: Record<string, number> = {};
@@ -90,7 +98,7 @@ async function startBank(
   return { ...(await openBank(context, 'mongodb', cluster.url)), store: 'mongodb', faults };
 }
 
-/** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
+/** Every event in `events` must occur. Throws if the workload doesn't resume after a fault. */
 async function runGuarded(
   context: Context,
   backend: RunningBackend,
@@ -118,7 +126,7 @@ async function runGuarded(
     await pause(random.integer(0, 500));
     await faults[fault]!();
     const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
-    log(`${fault}: work goes on after ${tookMs} ms`);
+    log(`${fault}: the workload resumed after ${tookMs} ms`);
     recoveryMs = Math.max(recoveryMs, tookMs);
     counts[fault] = (counts[fault] ?? 0) + 1;
   }
@@ -127,7 +135,7 @@ async function runGuarded(
     ...counts,
     transfers: fleet.transfers.length,
     'scheduled runs': fleet.runs,
-    'late writes refused': fleet.refusals,
+    'stale writes rejected': fleet.refusals,
     'longest recovery, ms': recoveryMs,
   };
   return {

@@ -1,8 +1,10 @@
 /**
- * Compares backends with the machine: on random histories with lost, repeated and late messages, and on concurrent ones.
- * `--backend` takes a name or a URL, and `--histories` their number. The named cases run in the tests of each backend.
+ * Compares each backend with the reference state machine. It uses random histories with lost,
+ * duplicated, and delayed messages, as well as concurrent histories. `--backend` takes a name or a
+ * URL, and `--histories` sets how many to run. The named conformance cases run in each backend's
+ * own tests.
  *
- * The control is a list of backends with one known bug each, all of which the suite must find.
+ * The controls are backends with one known bug each, and the suite must catch them all.
  */
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
@@ -37,7 +39,7 @@ import {
 } from '../support/backends.ts';
 
 export const experiment: Experiment = {
-  about: 'every backend agrees with the machine, on faulty and on concurrent histories',
+  about: 'every backend matches the reference state machine under faults and concurrency',
   needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES },
   async run(context) {
     const { options, long, seed, log } = context;

@@ -1,10 +1,11 @@
 /**
- * Two routers share a virtual IP address, and a third small machine decides with them which one has it. Each has a member of one
- * etcd cluster. `holdfast lead --address` keeps the address with the leader. Each round injects a fault: the routers cannot reach
- * each other, the leader is cut off, its process is stopped, or it crashes. Requirement: at no moment two routers have the
- * address, and the clients of the network reach the other one after each fault.
+ * Two routers share a virtual IP address, with a third machine as the tiebreaker. The three form an
+ * etcd cluster, and `holdfast lead --address` assigns the address to the leader. Each round either
+ * partitions the routers from each other, or isolates, pauses, or crashes the leader. The routers
+ * must never hold the address at the same time, and clients must reach the current leader after
+ * each fault.
  *
- * The control is keepalived with a second address on the same routers, under the same faults.
+ * The control is keepalived, managing a second address on the same routers under the same faults.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
@@ -24,13 +25,13 @@ import {
 
 const LONG_ROUNDS = 30;
 const PATIENCE_MS = 60_000;
-/** A master that sends no announcements is replaced after 3.6 s. */
+/** keepalived replaces a master after 3.6 s without announcements. */
 const MASTER_DOWN_MS = 5_000;
 
 export const NEEDS = { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' } as const;
 
 export const experiment: Experiment = {
-  about: 'a virtual address on one of two routers with a witness, beside keepalived',
+  about: 'two routers never hold the same virtual IP address at once (compared with keepalived)',
   needs: NEEDS,
   async run(context) {
     const setup = await startRouters(context);
@@ -104,7 +105,7 @@ export interface Fault {
   readonly cut?: (hosts: HostCluster, leader: number) => void;
   /** Goes to the processes that keep the address, on the router that has it. */
   readonly signal?: 'SIGSTOP' | 'SIGKILL';
-  /** The leader still reaches the witness, so it goes on. */
+  /** The leader can still reach the witness, so it keeps leading. */
   readonly isHarmless?: boolean;
 }
 

@@ -1,7 +1,8 @@
 /**
- * Elections on a real kube-apiserver. Three candidates count in PostgreSQL. Each fault deposes the leader between its read
- * and its write, which it sends after its successor has written. Three more candidates are the control: they suffer the
- * same faults without the guard.
+ * Tests leader election on a real kube-apiserver. Three candidates increment a counter in
+ * PostgreSQL. Each fault deposes the leader between its read and its write, and it sends that write
+ * after its successor's. As the control, three more candidates go through the same faults without
+ * the guard.
  */
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
@@ -57,7 +58,8 @@ const FAULTS: Record<string, (cluster: Cluster, leaders: readonly Event[]) => Pr
 };
 
 export const experiment: Experiment = {
-  about: 'leaders on Kubernetes Leases under pauses, restarts and deletions, and beside client-go',
+  about:
+    'elections on Kubernetes Leases survive pauses, restarts, and deletions, and work with client-go',
   needs: {
     'kube-apiserver': 'conda-forge:kubernetes-server',
     etcd: 'etcd-server',
@@ -96,8 +98,8 @@ export const experiment: Experiment = {
     return {
       ok:
         broke &&
-        guarded['tokens rise'] &&
-        guarded['late writes refused'] === faults &&
+        guarded['tokens increase'] &&
+        guarded['stale writes rejected'] === faults &&
         guarded['lost updates'] === 0,
       results: { kubernetes: gitVersion, faults, ...guarded, ...shared, ...rebuilt },
       control: { broke, ...control },
@@ -173,9 +175,9 @@ async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Po
     .rows[0];
   return {
     terms: tokens.length,
-    'tokens rise': tokens.every((token, at) => token > (tokens[at - 1] ?? 0)),
+    'tokens increase': tokens.every((token, at) => token > (tokens[at - 1] ?? 0)),
     updates: writes as number,
-    'late writes refused': lateWritesRefused,
+    'stale writes rejected': lateWritesRefused,
     'lost updates': writes - value,
   };
 }
@@ -206,7 +208,10 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   return { 'client-go and our candidate wait for each other': true };
 }
 
-/** The new cluster runs on etcd, which counts from 1. The revisions of `holdfast server run` would go on from the clock. */
+/**
+ * The new cluster runs on etcd, whose revisions restart at 1. `holdfast server run` would derive
+ * them from the clock, so they'd keep increasing.
+ */
 async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
     await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });

@@ -1,7 +1,8 @@
 /**
- * Plants bugs of other lock clients, one by one, into our client. The simulation must catch each.
+ * Injects known bugs from other lock clients into ours, one at a time. The simulation must catch
+ * each one.
  *
- * The control runs the same seeds without a bug and must find nothing.
+ * The control runs the same seeds without a bug, and must not find anything.
  */
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { PLANTED_BUGS } from '../../suites/simulation/planted-bugs.ts';
@@ -13,7 +14,7 @@ const TTLS = 16;
 
 export const experiment: Experiment = {
   about:
-    'bugs of other lock clients, planted into ours: the simulation catches each, with its seed',
+    "the simulation catches known bugs from other lock clients when they're injected into ours",
   async run({ seed, options, log }: Context): Promise<Report> {
     let caught = 0;
     let seedsNeeded = 0;

@@ -1,12 +1,13 @@
 /**
- * Kills PostgreSQL while it serves as backend, directly and through PgBouncer, and fails over to standbys that lag.
+ * Kills a PostgreSQL lock backend and fails over to lagging standbys, with and without PgBouncer.
  *
- * Eight client processes take one lock. Each holder writes a register that keeps the highest token, and puts a record
- * into the backend. Holders are stopped past their TTL. Requirements: no token repeats, no update of the register is lost,
- * work goes on after each fault, and a view ends with the records of the database. Each acknowledged record exists and
- * was written once, except for those that a standby never received.
+ * Eight processes compete for one lock, and holders are paused past their TTL. Each holder writes
+ * to a register that tracks the highest token, and puts a record in the backend. Tokens must be
+ * unique, register updates must survive, the workload must resume after each fault, and a view must
+ * end up matching the database. Every acknowledged record must exist and be written once, unless
+ * the standby never received it.
  *
- * The control is a second register on the same schedule that accepts every write.
+ * The control is a second register that gets the same writes and accepts them all.
  */
 
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
@@ -39,7 +40,7 @@ interface World {
 }
 
 export const experiment: Experiment = {
-  about: 'PostgreSQL killed and failed over under 8 processes, directly and through PgBouncer',
+  about: 'locks stay safe when PostgreSQL crashes or fails over, with and without PgBouncer',
   needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const direct = await runRoute(context, 'direct');
@@ -104,7 +105,7 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
   };
   const results = {
     'faults of each kind': rounds,
-    'stale writes refused': tally.refused,
+    'stale writes rejected': tally.refused,
     'outcomes left unknown': tally.unknown,
     'records acknowledged': tally.acknowledged.length,
     'records lost in failovers': world.lostInFailovers.size,
@@ -119,7 +120,7 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
   };
 }
 
-/** Waits for more records than can have been on their way. */
+/** Waits for more records than could already have been in flight. */
 function waitForProgress({ workers: { tally } }: World): Promise<void> {
   const wanted = tally.acknowledged.length + 2 * CLIENTS;
   return eventually(() => tally.acknowledged.length >= wanted, 'the work to go on', PATIENCE_MS);

@@ -14,7 +14,8 @@ const YEAR_MS = 365.25 * 24 * 3_600_000;
 const SHOWN_MAX = 20;
 
 export const experiment: Experiment = {
-  about: 'locks, elections and counters under simulated faults: one holder, rising tokens',
+  about:
+    'locks, elections, and counters stay correct under simulated faults, and tokens keep increasing',
   async run({ long, seed, options, log }: Context): Promise<Report> {
     const seeds = Number(options.seeds ?? (long ? LONG_SEEDS : SHORT_SEEDS));
     const sum = { simulatedMs: 0, steps: 0, grants: 0, losses: 0, overlaps: 0, violations: 0 };

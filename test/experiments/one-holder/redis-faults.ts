@@ -1,7 +1,10 @@
 /**
- * Redis loses a lock while the write of its holder is on the way to PostgreSQL. A rival then works, and the write
- * arrives. The control is redlock on the same servers at the same time. Without a fault, the delay harms neither.
- * Each fault happens twice: with and without the right to `INFO`.
+ * Makes Redis lose a lock while the holder's write to PostgreSQL is in flight. A rival takes the
+ * lock and writes, and then the delayed write arrives. Each fault runs twice, with and without
+ * permission to call `INFO`.
+ *
+ * The control is redlock, running on the same servers at the same time. Without a fault, the delay
+ * is harmless for both libraries.
  */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -22,7 +25,7 @@ import { Fleet, RECOVERY_MS_MAX, type Setup } from './redis/fleet.ts';
 import { type Event, LOGIN, SIDES, type Side, TABLES, TTL_MS } from './redis/messages.ts';
 
 const HOST = '127.0.0.1';
-/** So many writes show that a worker goes on. */
+/** The number of writes that shows a worker is making progress. */
 const WRITES = 5;
 const HARM = `
   select writes - value as "updates lost",
@@ -30,8 +33,7 @@ const HARM = `
   from counters where side = $1`;
 
 export const experiment: Experiment = {
-  about:
-    'restart, flush, eviction, failover and split brain of Redis, also without INFO, with guarded data',
+  about: 'guarded data survives a Redis restart, flush, eviction, failover, or split brain',
   needs: { ...REDIS_PACKAGES, postgres: 'postgresql', psql: 'postgresql' },
   async run(context) {
     const database = await startPostgres();
@@ -136,7 +138,7 @@ class Trials {
       ok: isUnharmed && this.#tokensFallen === 0 && this.#backendIds.size === 1 && broke,
       results: {
         ...holdfast,
-        'stale writes refused': this.#writesRefused,
+        'stale writes rejected': this.#writesRefused,
         'tokens that did not rise': this.#tokensFallen,
         'backend IDs': [...this.#backendIds].join(', '),
       },
@@ -151,7 +153,7 @@ class Trials {
     return grants.map(({ token }) => token);
   }
 
-  /** Waits until all workers and schedules go on, and counts the new harm. */
+  /** Waits for every worker and schedule to resume, and then counts any new damage. */
   async #finish(fleet: Fleet, name: string): Promise<void> {
     const second = Math.floor(Date.now() / 1_000);
     await fleet.waitFor('written', WRITES);

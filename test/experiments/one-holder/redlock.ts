@@ -1,6 +1,7 @@
 /**
- * A rolling deployment: processes with redlock and with the adapter count under one lock, by a read and a later write.
- * The control leaves out `changeOver`.
+ * Simulates a rolling deployment, where some processes use redlock and others use our adapter. They
+ * increment a counter under one lock, with a separate read and write. The control omits
+ * `changeOver`.
  */
 import { Redis } from 'ioredis';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
@@ -14,7 +15,7 @@ const CONTROL_TOTAL = 1_000;
 const KINDS = ['redlock', 'adapter', 'redlock', 'adapter'] as const;
 
 export const experiment: Experiment = {
-  about: 'processes with redlock and with holdfast/redlock count to 10,000 under one lock',
+  about: 'processes using redlock and holdfast/redlock share one lock and count to 10,000',
   needs: REDIS_PACKAGES,
   async run(context) {
     const results = await count(context, TOTAL, true);

@@ -1,12 +1,14 @@
 /**
- * Stops or kills `holdfast run` while its command works. In a third of the rounds, its clock is first moved by an hour,
- * with libfaketime. The command ignores SIGTERM. It must be dead when the next holder gets the lock. Every tenth lock is in a
- * directory of its own, the others are on a server.
+ * Pauses or kills `holdfast run` while its command is running. The command ignores SIGTERM, but
+ * must be dead by the time the next holder gets the lock. In a third of the rounds, libfaketime
+ * first shifts the clock by an hour. Every tenth lock uses its own directory, and the rest use a
+ * server.
  *
- * Then many processes increment a number in a file at the same time, each under the lock. No increment may be lost.
+ * Next, many processes concurrently increment a number in a file under the lock, and every
+ * increment must survive.
  *
- * The control starts the same command from a program that only holds the lock. While that program is stopped, the command
- * lives on beside the next holder.
+ * The control starts the same command from a program that only holds the lock. While that program
+ * is paused, the command keeps running alongside the next holder.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -21,12 +23,15 @@ import { eventually } from '../../support/waiting.ts';
 import { inParallel } from '../nothing-lost/durability/in-parallel.ts';
 
 export const experiment: Experiment = {
-  about: '`holdfast run` ends its command before another process gets the lock',
+  about: '`holdfast run` kills its command before another process gets the lock',
   needs: { faketime: 'faketime' },
   run,
 };
 
-/** Each round takes as long as a lease, and mostly waits. So more rounds may be under way. */
+/**
+ * Only limits how many rounds start at once. More can be in progress, because a round mostly waits
+ * for a lease to expire.
+ */
 const STARTS_AT_ONCE = 6;
 const START_MS_MAX = 600_000;
 const HOUR_SECONDS = 3_600;
@@ -130,7 +135,7 @@ function pidIn(directory: string): number {
 
 function isRunning(directory: string): boolean {
   try {
-    // Another process may have got the same id meanwhile. Zombies have no working directory.
+    // The PID may have been reused by another process. Zombies don't have a working directory.
     return readlinkSync(`/proc/${pidIn(directory)}/cwd`) === directory;
   } catch {
     return false;

@@ -1,15 +1,19 @@
 /**
- * An application with locks, a leader, schedules and jobs runs under the faults of `chaos`, and always uses new names. Nothing
- * may be lost or doubled, and nothing may keep growing: heap and backend may be at most 20 % larger in the last third of the
- * run than in the second. The heap is that of a fourth process, which is paused like the others, but never killed.
+ * Runs an application with locks, a leader, schedules, and jobs under the faults from
+ * `prove chaos`, constantly using new names. Nothing may be lost, duplicated, or leaked. The heap
+ * and the backend may grow by at most 20% between the middle and last thirds of the run. We measure
+ * the heap in a fourth process, which is paused like the others but never killed.
  *
- * A loss of data would also remove what the backend has leaked. So those faults occur only in the first sixth. On PostgreSQL, a
- * long transaction then stays open for the second sixth, which keeps `vacuum` from removing dead rows.
+ * Faults that lose data would also hide leaks in the backend, so they only happen in the first
+ * sixth of the run. On PostgreSQL, a transaction then stays open for the second sixth, which stops
+ * `vacuum` from removing dead rows.
  *
- * PostgreSQL and Redis run side by side, unless `--backend` names one. The long form takes 30 minutes, or `--seconds`. The short
- * form makes each fault once. It only reports the sizes, because histories and tables need minutes to reach their limits.
+ * PostgreSQL and Redis run concurrently unless you pick one with `--backend`. A long run takes 30
+ * minutes unless you pass `--seconds`. A short run injects each fault once, and reports sizes
+ * without checking them, because histories and tables take minutes to reach their limits.
  *
- * Control: the same application without faults, but it never releases the locks of its orders. Heap and backend must grow.
+ * Control: the same application runs without faults but never releases its order locks, so the heap
+ * and the backend must grow.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
@@ -35,7 +39,8 @@ const KEEP_MS = 120_000;
 const QUIET_MS_MAX = 20_000;
 
 export const experiment: Experiment = {
-  about: 'an application runs under faults with ever new names: nothing is lost, and nothing grows',
+  about:
+    "a long run with faults and a stream of new lock names doesn't lose data or leak memory or storage",
   needs: { postgres: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const targets = BACKENDS.filter((name) => name === (context.options.backend ?? name));
@@ -80,7 +85,7 @@ async function soak(
     transfers: fleet.transfers.length,
     'scheduled runs': fleet.runs,
     ...Object.fromEntries([...confirmed].map(([list, { size }]) => [`${list}, entries`, size])),
-    'late writes refused': fleet.refusals,
+    'stale writes rejected': fleet.refusals,
   };
   const harm = { ...(await bank.audit(fleet.transfers)), ...(await auditLists(application)) };
   const growth = measureGrowth(recording, period);
@@ -149,7 +154,7 @@ async function startApplication(
   return { bank, fleet, recording, confirmed, stopRecording };
 }
 
-/** Throws if the work does not go on after a fault. */
+/** Throws if the workload doesn't resume after a fault. */
 async function makeFaults(
   { long, options, seed, log }: Context,
   backend: RunningBackend,
@@ -165,7 +170,7 @@ async function makeFaults(
     await pause(random.integer(0, long ? QUIET_MS_MAX : 500));
     await faults[fault]!();
     const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
-    log(`${fault}: work goes on after ${tookMs} ms`);
+    log(`${fault}: the workload resumed after ${tookMs} ms`);
     made[fault] = (made[fault] ?? 0) + 1;
   }
 

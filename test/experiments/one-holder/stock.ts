@@ -1,6 +1,7 @@
 /**
- * Sells the seats of a hall from shares of a stock, in random histories with kiosks that are paused, offline, restarted or lost,
- * and whose shares are taken back. In the control, the sales are recorded without a check of the token.
+ * Kiosks sell a venue's seats from their shares of a stock. In random histories, the kiosks are
+ * paused, disconnected, restarted, or lost, and their shares are reclaimed. The control records
+ * sales without checking tokens.
  */
 
 import { connect } from '../../../packages/holdfast/src/index.ts';
@@ -15,7 +16,7 @@ const TAKES = 10_000_000;
 const SHOWN_MAX = 20;
 
 export const experiment: Experiment = {
-  about: 'a stock never falls below zero, and no unit is lost, with offline and lost processes',
+  about: 'a stock never drops below zero or loses a unit when processes go offline or disappear',
   async run({ long, seed, options, log }: Context): Promise<Report> {
     const histories = Number(options.histories ?? (long ? LONG_HISTORIES : SHORT_HISTORIES));
     const faults = new FaultCounts();

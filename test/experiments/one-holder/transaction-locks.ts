@@ -1,10 +1,11 @@
 /**
- * Four processes mix transaction locks, joined locks, leases with `withFence`, and readers on five names. They use all three
- * isolation levels, directly and through PgBouncer. Processes are paused and killed, and the server crashes and fails
- * over to a synchronous standby. Each fault strikes once while holders of each kind wait to write, and once in full flow.
+ * Four processes mix transaction locks, joined locks, leases with `withFence`, and readers on five
+ * lock names. They use all three isolation levels, with and without PgBouncer. Processes are paused
+ * and killed, and the server crashes and fails over to a synchronous standby. Each fault is
+ * injected once while every kind of holder is waiting to write, and once under full load.
  *
- * No update may be lost, no two holders whose work commits may overlap, and the work must go on after each fault.
- * Each of the two controls removes one check from the SQL in the database (`schedules.ts`).
+ * Updates must survive, holders that commit must never overlap, and the workload must resume after
+ * each fault. The two controls each remove one check from the installed SQL (see `schedules.ts`).
  */
 import type { Experiment, Report } from '../../../scripts/experiment.ts';
 import { findViolations, isAcknowledged, listWays, WAYS } from './transaction-locks/audit.ts';
@@ -19,7 +20,7 @@ const LONG_ROUNDS = 8;
 
 export const experiment: Experiment = {
   about:
-    'transaction locks, leases and readers on the same names: pauses, kills, a crash, a failover',
+    'transaction locks, leases, and readers safely share names through pauses, crashes, and failover',
   needs: { initdb: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const world = await openWorld(context);
@@ -88,7 +89,7 @@ async function strike(
   };
   await FAULTS[fault]!(world, { load, victims, aim });
   const results = await Promise.all(caught.map((run) => fleet.finish(run)));
-  // A lease can outlast a fault of the server. A transaction cannot.
+  // A lease can survive a server fault, but a transaction can't.
   const mustFail = caught.filter(({ job }) => job.kind === 'withLock' || fault === 'pause');
   if (mustFail.some(isAcknowledged)) throw new Error(`a holder has outlasted the ${fault}`);
   await load.waitForProgress(`after a ${fault}`);

@@ -1,11 +1,14 @@
-/** Checks `deploy/` and the workflows as far as a machine without Docker, a kubelet or a running systemd can. */
+/**
+ * Checks `deploy/` and the CI workflows, as far as that's possible without Docker, a kubelet, or a
+ * running systemd.
+ */
 import type { Experiment } from '../../../scripts/experiment.ts';
 import { runCommands } from './deploy/commands.ts';
 import { validateFiles } from './deploy/validators.ts';
 
 export const experiment: Experiment = {
   about:
-    'the commands of the image and the units work, and their tools accept deploy/ and the workflows',
+    'the Dockerfile and systemd commands run, and deploy/ and the CI workflows pass validation',
   needs: {
     openssl: 'openssl',
     'systemd-analyze': 'systemd',

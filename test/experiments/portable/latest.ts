@@ -1,6 +1,7 @@
 /**
- * Installs the newest published version of each database client into a copy of the repository, and runs `prove orms` and
- * the tests of the Redis clients there. The control renames a method throughout the installed Knex, as a release might.
+ * Installs the latest version of each database client in a copy of the repository, and runs
+ * `prove orms` and the Redis client tests there. The control simulates a breaking release by
+ * renaming a method throughout the installed Knex.
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,9 +1,9 @@
 /**
- * Runs the tests on every supported version of Node.js. The short form runs those of the basic tools,
- * the file backend, HTTP/2 and bundled programs; the long form runs all.
+ * Runs the tests on every supported Node.js version. A short run covers the base utilities, the
+ * file backend, HTTP/2, and bundled programs. A long run covers everything.
  *
- * The control starts the same program on a version that is too old. It must be refused, with the
- * version that is required.
+ * The control starts the same program on a version that's too old, where it must fail and report
+ * the required version.
  */
 import { spawnSync } from 'node:child_process';
 import { chmodSync, readFileSync } from 'node:fs';
@@ -23,7 +23,7 @@ const START_MS_MAX = 300_000;
 const TESTS_MS_MAX = 1_800_000;
 
 export const experiment: Experiment = {
-  about: 'the tests pass on Node.js 22, 24 and 26, too',
+  about: 'the tests also pass on Node.js 22, 24, and 26',
   run,
 };
 

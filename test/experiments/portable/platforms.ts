@@ -1,9 +1,11 @@
 /**
- * Follows the tutorials on imitations of managed PostgreSQL and Redis. Each tutorial pauses a holder, whose write must be
- * refused. On PostgreSQL it runs a second time with leases in place of transaction locks. A platform that cannot work must
- * fail at the opening, with the remedy. The test with PGlite runs as its page shows it.
+ * Runs the tutorials on emulated managed PostgreSQL and Redis services. Each tutorial pauses a
+ * holder, whose write must be rejected. On PostgreSQL, it runs again with leases instead of
+ * transaction locks. An unsupported platform must fail at startup and explain the fix. The PGlite
+ * test runs exactly as documented.
  *
- * Control: the tutorial without its guard, on the same platform. `--only TEXT` selects platforms by a part of their name.
+ * The control is the tutorial without its guard, on the same platform. `--only TEXT` selects
+ * platforms whose names contain the text.
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -34,7 +36,8 @@ const PLATFORMS: readonly Platform[] = [
 ];
 
 export const experiment: Experiment = {
-  about: 'on imitations of Neon, Supabase, RDS, Redis Cloud and others, a paused holder is refused',
+  about:
+    'stale writes are rejected on emulated Neon, Supabase, RDS, Redis Cloud, and other platforms',
   needs: { initdb: 'postgresql', pgbouncer: 'pgbouncer', 'redis-server': 'redis-server' },
   async run(context) {
     await pack();

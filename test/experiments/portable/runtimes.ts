@@ -1,10 +1,12 @@
 /**
- * Installs the packed package, and runs one program on each runtime and through each bundler. The program takes a lock
- * in a directory and in PostgreSQL, and writes through the guard. A late write of the previous holder must be refused.
+ * Installs the package tarball, and runs one program on each runtime and through each bundler. The
+ * program takes locks in a directory and in PostgreSQL, and writes through a guard. The previous
+ * holder's stale write must be rejected.
  *
- * The control makes the same late write without the guard, and overwrites the newer value.
+ * The control makes the same write without the guard, and overwrites the newer value.
  *
- * The runtimes and Next.js are kept in `.cache/runtimes`. `--only bun` selects runtimes by a part of their names.
+ * The runtimes and Next.js are cached in `.cache/runtimes`. `--only bun` selects runtimes whose
+ * names contain "bun".
  */
 
 import { execFile, spawn } from 'node:child_process';
@@ -34,7 +36,7 @@ const FILES = {
 
 type Environment = Readonly<Record<'FOLDER' | 'DATABASE_URL', string>>;
 type Runtime = (env: Environment) => Promise<{ version: string; output: string }>;
-/** What became of the late write, and the stored value after it with and without the guard. */
+/** The outcome of the stale write, and the value stored afterward with and without the guard. */
 type Outcome = Readonly<Record<'late' | 'guarded' | 'control', string>>;
 
 const RUNTIMES: Readonly<Record<string, Runtime>> = {
@@ -49,7 +51,7 @@ const RUNTIMES: Readonly<Record<string, Runtime>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'the packed package fences writes on Node.js 20 to 26, Bun, Deno, esbuild and Next.js',
+  about: 'the package tarball fences writes with Node.js 20 to 26, Bun, Deno, esbuild, and Next.js',
   needs: { initdb: 'postgresql' },
   run,
 };
@@ -70,7 +72,9 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
       const { version, output } = await runtime({ FOLDER: join(scratch, `${at}`), DATABASE_URL });
       const { files, postgres } = JSON.parse(output) as Record<'files' | 'postgres', Outcome>;
       outcomes.push(files, postgres);
-      log(`${name} (${version}): late write to files: ${files.late}, PostgreSQL: ${postgres.late}`);
+      log(
+        `${name} (${version}): stale write to files: ${files.late}, PostgreSQL: ${postgres.late}`,
+      );
     } catch (error) {
       log(`${name} failed: ${errorMessage(error)}`);
     }

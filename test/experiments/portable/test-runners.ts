@@ -1,6 +1,7 @@
 /**
- * Runs a user's tests (`test-runners/`) in NestJS projects with TypeORM, which install the packed package and have the
- * settings that `nest new` writes. Each control takes one remedy out of the installed package. `--only` chooses projects.
+ * Runs the sample tests in `test-runners/` inside NestJS projects that use TypeORM, the package
+ * tarball, and the defaults from `nest new`. Each control removes one workaround from the installed
+ * package. Select projects with `--only`.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -50,7 +51,7 @@ const CONTROLS = {
 };
 
 export const experiment: Experiment = {
-  about: 'NestJS projects test a booking and a schedule under the fake timers of Jest and Vitest',
+  about: "NestJS projects can test a booking and a schedule with Jest's and Vitest's fake timers",
   needs: { initdb: 'postgresql' },
   run,
 };
@@ -180,7 +181,7 @@ function runTests(
       timeout: STEP_MS_MAX,
     },
   );
-  // A runner that does not end by itself has failed, too.
+  // A test runner that doesn't exit on its own also counts as a failure.
   const passed: number = error ? 0 : JSON.parse(readFileSync(report, 'utf8')).numPassedTests;
   return { passed, output: stdout + stderr };
 }

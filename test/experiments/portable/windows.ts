@@ -1,8 +1,8 @@
 /**
- * Runs the packed packages on Node.js for Windows, under Wine, which creates no symbolic links. The servers run on Linux.
- * `taskkill /t`, `tsx` and `cp` are imitated; see `windows/`.
+ * Runs the package tarballs on Node.js for Windows under Wine, which doesn't create symbolic links.
+ * The servers run on Linux, and `taskkill /t`, `tsx`, and `cp` are emulated (see `windows/`).
  *
- * `--only tutorial,npm` selects checks and controls.
+ * Select checks and controls with `--only tutorial,npm`.
  */
 import { cpSync, readFileSync, symlinkSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -23,7 +23,7 @@ const COMMITS = 2 * ROUNDS + KILL_ROUND;
 type Checks = Record<string, () => Promise<string | undefined>>;
 
 export const experiment: Experiment = {
-  about: 'files, clients and commands work with Node.js for Windows, under Wine',
+  about: 'files, clients, and commands work on Node.js for Windows, running under Wine',
   needs: {
     wine: 'wine',
     [WINE]: 'wine64',

@@ -1,4 +1,4 @@
-/** Starts the backends that processes can share, with the faults that each can have. */
+/** Starts backends that several processes can share, and defines the faults for each one. */
 import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';

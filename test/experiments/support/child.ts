@@ -1,4 +1,4 @@
-/** Runs the programs of an experiment in child processes and exchanges messages with them. */
+/** Runs a proof's programs in child processes, and exchanges messages with them. */
 
 import { type ChildProcess, fork } from 'node:child_process';
 import type { Context } from '../../../scripts/experiment.ts';

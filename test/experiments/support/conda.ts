@@ -1,4 +1,4 @@
-/** Installs runtimes from conda-forge, each into a folder of its own. */
+/** Installs runtimes from conda-forge into separate folders. */
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';

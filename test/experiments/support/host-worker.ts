@@ -1,4 +1,4 @@
-/** The experiment's side of a program that runs on a host, and exchanges messages with it. */
+/** Lets a proof exchange messages with a program that runs on an emulated host. */
 import type { ChildProcess } from 'node:child_process';
 import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../scripts/bundled.ts';

@@ -1,4 +1,7 @@
-/** Several hosts on a network of their own, each with a member of one etcd cluster. Programs run on them as on real machines. */
+/**
+ * Emulates several hosts on a private network, each running one member of an etcd cluster. Programs
+ * run on them as they would on real machines.
+ */
 import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
@@ -14,7 +17,7 @@ export interface Hosts {
   readonly network: Pick<Network, 'locations'>;
 }
 
-/** For programs that need no network of their own. */
+/** For programs that don't need a separate network. */
 export const THIS_MACHINE: Hosts = {
   network: { locations: [{ address: '127.0.0.1', within: [] }] },
 };
@@ -40,8 +43,8 @@ export async function startHosts(context: Context, size: number): Promise<HostCl
 }
 
 /**
- * Runs the work with a context and a directory of its own, whose cleanup comes right after it. For several clusters one after another, because a
- * process has only one network at a time.
+ * Runs a callback with its own context and directory, and cleans up as soon as it finishes. Use
+ * this to run several clusters in sequence, because a process can only have one network at a time.
  */
 export async function isolated<T>(
   context: Context,

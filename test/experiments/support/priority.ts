@@ -1,6 +1,6 @@
 /**
- * Priorities for processes that stand for other machines: those of attackers must not take processor time from the server,
- * and the client that is measured must not wait for a processor.
+ * Sets CPU priorities for processes that represent separate machines. Attackers must not take CPU
+ * time from the server, and the client being measured must not wait for a core.
  */
 import { execFileSync } from 'node:child_process';
 import { setPriority } from 'node:os';

@@ -1,4 +1,4 @@
-/** Runs the commands as processes, with arguments, exit codes and signals. */
+/** Runs CLI commands as real processes to test arguments, exit codes, and signals. */
 
 import { type ChildProcess, type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -219,7 +219,7 @@ test('holdfast cron serves metrics of its schedules', async () => {
 });
 
 describe('holdfast guard', () => {
-  test('in front of a service, refuses a stale token and admits a newer one', async () => {
+  test('in front of a service, rejects a stale token and accepts a newer one', async () => {
     const service = createServer((_request, response) => response.end('done'));
     await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve));
     const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
@@ -375,7 +375,7 @@ describe('holdfast guard', () => {
   });
 
   test.skipIf(process.platform !== 'linux')(
-    'before a device: a signal ends it, also while it reads and a client is connected',
+    'in front of a device, exits on a signal even while reading with a client connected',
     async () => {
       const place = '/dev/ptmx';
       const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));

@@ -1,4 +1,7 @@
-/** Names and values come from other programs. In the output of a command, they neither control the terminal nor forge a line. */
+/**
+ * Checks that untrusted names and values can't control the terminal or forge lines in the CLI's
+ * output.
+ */
 
 import { execFile } from 'node:child_process';
 import { expect, onTestFinished, test } from 'vitest';

@@ -1,4 +1,7 @@
-/** What operators see of jobs and effects, and what they can do: the commands, the console's handler and the metrics. */
+/**
+ * Tests how operators inspect and repair jobs and effects through the CLI, the console's handler,
+ * and metrics.
+ */
 
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -61,7 +64,8 @@ const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
 const poll = <T>(read: () => T) => expect.poll(read, { timeout: 60_000, interval: 200 });
 const fail = (): Promise<never> => Promise.reject(new Error(`no paper${HOSTILE}`));
 
-// The command loads better-sqlite3 without the option `nativeBinding`, so the addon must be where that package searches.
+// The CLI loads better-sqlite3 without the `nativeBinding` option, so the addon must be on that
+// package's search path.
 beforeAll(async () => {
   if (lacksSqlite) return;
   const addon = await buildBetterSqlite();
@@ -159,7 +163,7 @@ function setEnv(name: string, value: string): void {
   onTestFinished(() => void vi.stubEnv(name, before));
 }
 
-/** Waits until the unfinished jobs of a name are these. */
+/** Waits until a job type's unfinished jobs match `counts`. */
 function reach(holdfast: Guard, name: string, counts: JobCounts): Promise<void> {
   return poll(
     async () => (await holdfast.jobs.overview()).names.find((one) => one.name === name)?.counts,
@@ -411,7 +415,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await run('effects show mail')).out).toContain(SECRET);
   });
 
-  test('a replica that awaits a job, and an equal late response, need no person', async () => {
+  test("a replica awaiting a job and an identical late response don't need manual intervention", async () => {
     const { holdfast, openHoldfast, expectFindings } = await start();
     const [late, end] = [deferred<string>(), deferred<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
@@ -432,7 +436,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(log).not.toHaveBeenCalled();
   });
 
-  test('a stalled job, a name without a worker and a late schedule each need a person', async () => {
+  test('a stalled job, a job type without a worker, and an overdue schedule each need manual intervention', async () => {
     const { url, holdfast, run, openHoldfast, expectFindings } = await start();
     const gone = await openHoldfast();
     await gone.schedule('billing', RARELY, () => {}).triggerAndWait({ extra: true });
@@ -556,7 +560,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await expectFindings(holdfast, ['in-doubt-job']);
   });
 
-  test('a doubt behind a page of abandoned effects is found, and another namespace is mentioned', async () => {
+  test('finds an in-doubt effect behind a page of abandoned effects, and mentions another namespace', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     await expect(holdfast.effect('pay', fail)).rejects.toThrow();
     await copyRow(url, 'effects', `'state', 'abandoned', 'first_called_at', ${LONG_AGO}`)(1_500);

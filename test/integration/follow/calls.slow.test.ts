@@ -1,4 +1,7 @@
-/** How a call of `holdfast.follow` begins and ends, and how it meets the other calls of the guard. */
+/**
+ * Tests the lifecycle of a `holdfast.follow` call, and how it interacts with the guard's other
+ * methods.
+ */
 
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -39,7 +42,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
         );
     });
 
-    test('a further guard does not wrap the methods of pg again', async () => {
+    test("a second guard doesn't wrap pg's methods again", async () => {
       const { query } = (await shop.open()).pool;
       expect((await shop.open()).pool.query).toBe(query);
     });

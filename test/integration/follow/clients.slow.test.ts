@@ -1,4 +1,4 @@
-/** `holdfast.follow` with each client on `pg`, through its own calls. */
+/** Tests `holdfast.follow` through each `pg`-based client's own API. */
 
 import { execFileSync } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';

@@ -1,4 +1,7 @@
-/** The writes that no async context sees. Each is made twice: it passes into a plain table, and `protectTable` refuses it. */
+/**
+ * Tests writes that escape async context. Each one succeeds on a plain table, and is rejected on a
+ * table that uses `protectTable`.
+ */
 
 import { AsyncResource } from 'node:async_hooks';
 import { PassThrough } from 'node:stream';

@@ -1,4 +1,7 @@
-/** How the hook of `holdfast.follow` lives beside others: tracers, spies, NestJS, and a second copy of Holdfast. */
+/**
+ * Checks that the `holdfast.follow` hook coexists with tracers, spies, NestJS, and a second copy of
+ * Holdfast.
+ */
 
 import { NestFactory } from '@nestjs/core';
 import { PgInstrumentation } from '@opentelemetry/instrumentation-pg';
@@ -82,7 +85,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
   });
 
-  test('two copies of Holdfast share the hook, and honour each other’s outside', async () => {
+  test("two copies of Holdfast share the hook, and respect each other's opt-outs", async () => {
     const { holdfast, pool, sell } = await shop.open();
     vi.resetModules();
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');

@@ -1,4 +1,7 @@
-/** Replaced work that still runs in the process of its successor. */
+/**
+ * Tests callbacks that lost their lock but are still running in the same process as their
+ * successor.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import fastq from 'fastq';

@@ -1,4 +1,7 @@
-/** A database for the tests of `holdfast.follow`: default settings, and an application that is no superuser. */
+/**
+ * A database for the `holdfast.follow` tests, with default settings and an application role that
+ * isn't a superuser.
+ */
 
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
@@ -66,7 +69,10 @@ export class Shop {
     return customersOf(this.owner, this.seat);
   }
 
-  /** Follows the text of a grant. So the work hears nothing of `replace`, like a paused one, and only the database can refuse it. */
+  /**
+   * Follows a serialized grant. Like a paused process, the callback never finds out about
+   * `replace`, so only the database can reject its writes.
+   */
   async followUnaware<T>(
     db: CanFollow,
     work: (replace: () => Promise<void>) => PromiseLike<T>,

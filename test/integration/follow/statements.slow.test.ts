@@ -1,4 +1,4 @@
-/** What `holdfast.follow` does to each kind of statement and connection of `pg`. */
+/** Tests how `holdfast.follow` handles each kind of `pg` statement and connection. */
 import { once } from 'node:events';
 import { Readable } from 'node:stream';
 import { text as readText } from 'node:stream/consumers';
@@ -259,7 +259,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(late).rejects.toMatchObject(STALE);
   });
 
-  test('a role that the application sets needs no right to the guard', async () => {
+  test("a role set by the application doesn't need privileges on the guard", async () => {
     await shop.server.psql(
       'create role customer; grant customer to app; grant insert on sales to customer',
     );
@@ -328,7 +328,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['innocent']);
   });
 
-  test('the next holder neither awaits nor ends a lone read, such as a stream that the work has returned', async () => {
+  test("the next holder doesn't wait for or kill a standalone read, such as a stream returned by the callback", async () => {
     const { holdfast } = await shop.open();
     const client = await connectPg(shop.url);
     const stream = await holdfast.follow(shop.seat, async () => {

@@ -1,4 +1,4 @@
-/** The lock API on each backend, through two replicas and beside a Node client. */
+/** Tests the HTTP lock API on each backend, with two replicas and a Node client. */
 import { randomUUID } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -82,7 +82,7 @@ for (const [title, programs, start] of BACKENDS) {
     const untilWaiters = (name: string, count: number) =>
       eventually(async () => (await a.inspect(name)).waiters.length === count, `${count} waiters`);
 
-    test('a caller and a Node client exclude each other, with rising tokens', async () => {
+    test('an HTTP caller and a Node client exclude each other and get increasing tokens', async () => {
       const name = 'turns/ä 1%';
       const held = await a.acquire({ name, holder: 'ada' });
       expect(held).toMatchObject({ status: 200, validForMs: 9_500, grant: { lock: name } });
@@ -195,7 +195,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect(await b.acquire({ name }, key)).toMatchObject({ status: 410 });
     });
 
-    test('bad requests are refused', async () => {
+    test('rejects invalid requests', async () => {
       const name = 'bad';
       const fields = [
         { ttl: 5 },

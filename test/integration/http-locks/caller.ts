@@ -1,4 +1,7 @@
-/** A caller of the lock API that checks each answer, and each accepted request, against the OpenAPI file. */
+/**
+ * A lock API client that validates every response and every accepted request against the OpenAPI
+ * file.
+ */
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { Ajv2020 } from 'ajv/dist/2020.js';

@@ -1,4 +1,4 @@
-/** Access to the lock API, its limits, and faults between its steps. */
+/** Tests the lock API's access control, its limits, and faults partway through a request. */
 
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
@@ -141,7 +141,7 @@ test('waits are limited, and a replica that closes ends them but no grant', asyn
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a repeat gets the grant of a copy whose caller has left and whose commit gets no answer', async () => {
+test("a retry gets the original request's grant when that caller disconnected and its commit got no response", async () => {
   const other = await start();
   const { locks, api } = await start({}, other.locks);
   const [key, left] = [randomUUID(), new AbortController()];

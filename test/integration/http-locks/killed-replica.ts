@@ -1,4 +1,4 @@
-/** A replica of the lock API in a process of its own, which dies without ending its sessions. */
+/** A lock API replica that runs in a separate process, and dies without closing its sessions. */
 import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
 import { eventually } from '../../support/waiting.ts';
 import { Caller } from './caller.ts';

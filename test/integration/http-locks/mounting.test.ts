@@ -1,4 +1,4 @@
-/** Which requests reach the lock API and the console when an application mounts them. */
+/** Tests which requests reach the lock API and the console when an application mounts them. */
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type RequestListener, request } from 'node:http';

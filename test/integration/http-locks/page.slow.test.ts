@@ -1,4 +1,7 @@
-/** Runs the programs of docs/guides/other-languages.md against `holdfast api` on PostgreSQL. Only their address and TTL are changed. */
+/**
+ * Runs the programs in docs/guides/other-languages.md against `holdfast api` on PostgreSQL,
+ * changing only the address and TTL.
+ */
 import { type ChildProcess, execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
@@ -129,7 +132,7 @@ describe
       expect(await writersOf('guarded')).toEqual(['node']);
     });
 
-    test('control: without the guard, the late write lands', async () => {
+    test('control: without the guard, the stale write succeeds', async () => {
       const program = programIn('python').replace(/tx\.execute\(""".*?"grant"\]\)/s, '');
       expect(await pauseBeforeWrite('unguarded', program)).toBe('');
       expect(await writersOf('unguarded')).toEqual(['node', 'python']);

@@ -1,4 +1,4 @@
-/** Web Locks and owned locks on each backend, in two processes. */
+/** Tests Web Locks and owned locks across two processes, on each backend. */
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -91,7 +91,7 @@ for (const [title, programs, start] of BACKENDS) {
       await expect(writer).rejects.toBe('enough');
     });
 
-    test('Web Locks: `steal` overtakes the waiters, and tokens still rise', async () => {
+    test('Web Locks: `steal` jumps the queue, and tokens still increase', async () => {
       const locks = webLocks(lockClient);
       await peer('hold', 'line', 'exclusive');
       const ran: number[] = [];

@@ -1,4 +1,7 @@
-/** The other process of the tests. It calls the action that a message names, and sends the result back. */
+/**
+ * The second process in these tests. It runs the action named in each message, and sends back the
+ * result.
+ */
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
@@ -6,7 +9,7 @@ import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/
 const locks = await connect(process.argv[2], { holder: 'peer' });
 
 const ACTIONS = {
-  /** Holds a Web Lock for ever, and returns its grant. */
+  /** Acquires a Web Lock, never releases it, and returns its grant. */
   hold: (name: string, mode: 'shared' | 'exclusive') =>
     new Promise<string>((resolve, reject) => {
       webLocks(locks)

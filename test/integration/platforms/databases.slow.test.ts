@@ -1,4 +1,7 @@
-/** Opens Holdfast on imitations of managed databases, and on PGlite. `prove platforms` also pauses holders there. */
+/**
+ * Opens Holdfast on emulated managed databases and on PGlite. `prove platforms` also tests paused
+ * holders on them.
+ */
 import { PGlite } from '@electric-sql/pglite';
 import { PGLiteSocketServer } from '@electric-sql/pglite-socket';
 import mysql from 'mysql2/promise';
@@ -48,7 +51,7 @@ function expectRejection(opening: Promise<unknown>, message: RegExp): Promise<vo
 describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQL', () => {
   for (const [name, { refusal, ...platform }] of Object.entries(POSTGRES_PLATFORMS)) {
     if (refusal)
-      test(`${name} is refused at the opening, and gets no tables`, async () => {
+      test(`${name} is rejected at startup, before any tables are created`, async () => {
         await using imitation = await imitate(platform);
         await expectRejection(connect(imitation.url), refusal);
         await expectRejection(createPostgresHoldfast(openPool(imitation.url)), refusal);
@@ -56,7 +59,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
         expect((await imitation.server.psql(schemas)).stdout).toBe('0');
       });
     else
-      test(`${name} needs no option`, async () => {
+      test(`${name} works with default options`, async () => {
         await using imitation = await imitate(platform);
         await (await connect(imitation.url)).close();
         await using holdfast = await createPostgresHoldfast(openPool(imitation.url));
@@ -109,7 +112,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
 /** PGlite compiles and starts a whole PostgreSQL, which takes a busy machine more than a minute. */
 const PGLITE = { timeout: 280_000 };
 
-test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
+test("PGlite can be guarded, but can't store locks", PGLITE, async () => {
   await using lite = await PGlite.create();
   // One connection is the pool's, and `connect` needs another.
   const server = new PGLiteSocketServer({ db: lite, port: 0, maxConnections: 2 });

@@ -1,6 +1,6 @@
 /**
- * A function is frozen as soon as its call has settled. The tests freeze this process by asking the server through a
- * synchronous child process, so nothing that the client has left to the background can run first.
+ * Serverless platforms freeze a function as soon as it returns. To emulate that, these tests query
+ * the server from a synchronous child process, so the client's background tasks can't run first.
  */
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
@@ -156,7 +156,7 @@ for (const [name, { commands, start, countConnections }] of Object.entries(SERVE
     afterAll(() => server.stop());
 
     test.each(Object.entries(CALLS))(
-      'keeps no lock and no connection after %s',
+      "doesn't hold a lock or a connection after %s",
       async (_, call) => {
         await using locks = await connect(server.url);
         await call(locks);
@@ -184,7 +184,7 @@ for (const [name, { commands, start, countConnections }] of Object.entries(SERVE
 }
 
 test.skipIf(!installed(...SERVERS.Redis.commands))(
-  'holdfast/redlock keeps no connection',
+  "holdfast/redlock doesn't keep a connection open",
   async () => {
     await using server = await startRedis();
     // The user's own connection would be counted too.
@@ -216,7 +216,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     return { holdfast, pool, log, expectOnlyPool };
   }
 
-  test('leaves only idle connections of the pool, also when a sweep is due', async () => {
+  test('leaves only idle pool connections, even when a sweep is due', async () => {
     // Without `markRetention`, no marks are swept.
     const { holdfast, pool, expectOnlyPool } = await open({ markRetention: '1h' });
     for (const call of [
@@ -232,13 +232,13 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   });
 
   test.each([
-    ['takes no job of others', undefined, ['own']],
+    ["doesn't claim other processes' jobs", undefined, ['own']],
     ['control: a server takes them', false, ['other', 'own']],
   ])('%s', async (_, serverless, expected) => {
     const { holdfast, log } = await open({ serverless });
     const ids: string[] = [];
     await holdfast.defineJob('a').enqueue(undefined, { id: 'other' });
-    // The job outlasts a poll.
+    // The job runs longer than the polling interval.
     const jobs = holdfast.defineJob('a', (_, job) => pause(1_500, ids.push(job.id)));
     await jobs.enqueueAndWait(undefined, { id: 'own' });
     await expect.poll(() => ids.sort(), { timeout: NOTICE_MS_MAX }).toEqual(expected);

@@ -29,7 +29,7 @@ export async function misuse(holdfast: Holdfast<pg.PoolClient>, locks: LockClien
   // @ts-expect-error The option is misspelled.
   await holdfast.withLock('seats/7', () => {}, { waitTimout: '5s' });
 
-  // @ts-expect-error A try never waits.
+  // @ts-expect-error `tryAcquire` never waits.
   await locks.tryAcquire('report', { waitTimeout: '5s' });
   // @ts-expect-error An effect with `store` needs a payload.
   await holdfast.effect('charge/42', () => 1, { store: () => {} });

@@ -1,4 +1,4 @@
-/** The controls of the conformance suite: backends with one known bug each. */
+/** Backends with one known bug each, used as controls for the conformance suite. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type {
   Backend,
@@ -155,6 +155,6 @@ export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
       }),
   }),
   ...foundBy(['concurrent'], {
-    'a write checks its version in a step of its own': checkingBeforeWriting,
+    'a write checks its version in a separate step': checkingBeforeWriting,
   }),
 ];

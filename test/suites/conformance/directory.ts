@@ -1,4 +1,4 @@
-/** A new directory with an owner and a guest. */
+/** Opens a new directory backend with an owner and a guest. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,7 +8,7 @@ import type { BackendFixture } from '../../../packages/holdfast/src/testing/back
 
 const QUOTA_BYTES = 2 ** 24;
 
-/** `role` is that of the backend under test. */
+/** `role` says whether the backend under test is the owner or the guest. */
 export async function openDirectory(
   role: 'owner' | 'guest',
   clock?: ManualClock,

@@ -1,4 +1,4 @@
-/** The fixture of the conformance suite for `memory:`. */
+/** The conformance suite's fixture for `memory:`. */
 
 import { MemoryTables, openOnTables } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';

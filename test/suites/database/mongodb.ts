@@ -1,4 +1,4 @@
-/** MongoDB for the suites, with its driver and with Mongoose. */
+/** MongoDB fixtures for the official driver and Mongoose. */
 import assert from 'node:assert/strict';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { Mongoose } from 'mongoose';

@@ -1,4 +1,7 @@
-/** What the suite needs of a database and of each of its clients. All of them have sales and counters. */
+/**
+ * The interface that each database and client implements for this suite. They all store sales and
+ * counters.
+ */
 import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 

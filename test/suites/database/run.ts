@@ -1,4 +1,7 @@
-/** Runs the suite of behaviour with each client of a database. The clients run side by side, because most cases wait. */
+/**
+ * Runs the database suite with each client. Clients run concurrently, because most cases spend
+ * their time waiting.
+ */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** What one case works with. Its names and its seat are its own, so that several clients can share a server. */
+/**
+ * The fixture for one case. Each case gets unique lock names and a unique seat, so several clients
+ * can share a server.
+ */
 import assert from 'node:assert/strict';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
@@ -31,7 +34,7 @@ export interface Scene {
   expectSales(...customers: string[]): Promise<void>;
   /** Another process: it shares neither pool nor client with `holdfast`. */
   readonly other: Pick<Scene, 'holdfast' | 'locks' | 'selling'>;
-  /** Opens a further guard on the same client, until the case ends. */
+  /** Opens another guard on the same client, and closes it when the case finishes. */
   open(options: HoldfastOptions): Promise<Guard>;
 }
 
@@ -67,7 +70,10 @@ export async function waitForQueue(locks: LockClient, name: string, length: numb
   await eventually(isLongEnough, `${length} waiters`);
 }
 
-/** Starts a call, and returns when its work has reached `stay`. The result lets it go on, and returns its outcome. */
+/**
+ * Starts a call and waits for its callback to reach `stay`. Returns a function that resumes the
+ * callback and returns the call's outcome.
+ */
 export async function stayInside<T>(
   call: (stay: () => Promise<void>) => Promise<T>,
 ): Promise<() => Promise<T>> {

@@ -1,4 +1,4 @@
-/** PostgreSQL and MySQL for the suite, with default settings and a user who owns one database and nothing else. */
+/** PostgreSQL and MySQL fixtures, with default settings and a user who only owns one database. */
 import { createConnection, createPool, type RowDataPacket } from 'mysql2/promise';
 import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
@@ -77,7 +77,7 @@ export async function startPostgresShop(): Promise<Server> {
   };
 }
 
-/** `prove orms` sets the variable, to run on MySQL in place of MariaDB. */
+/** `prove orms` sets the environment variable to run on MySQL instead of MariaDB. */
 export async function startMysqlShop(): Promise<Server> {
   const server = await startMysql(
     process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB',

@@ -1,4 +1,4 @@
-/** SQLite for the suites. */
+/** SQLite fixtures for the shared suites. */
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';

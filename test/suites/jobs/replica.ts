@@ -1,4 +1,7 @@
-/** A guard with its own pool, which stands for one process. A case can freeze it, and intercept its statements. */
+/**
+ * Emulates one process as a guard with its own pool. A case can freeze it and intercept its
+ * statements.
+ */
 import { vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';

@@ -1,4 +1,7 @@
-/** Runs the cases for `withIdempotencyKey`, effects and jobs on one database. `../database/cases/jobs.ts` has those for each client. */
+/**
+ * Runs the `withIdempotencyKey`, effect, and job cases on one database. The per-client cases are in
+ * `../database/cases/jobs.ts`.
+ */
 import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '../../support/servers/daemon.ts';

@@ -1,4 +1,7 @@
-/** What one case works with. It has a namespace of its own, no backend, and default options unless it says why. */
+/**
+ * The fixture for one case, with a separate namespace and no lock backend. Cases use default
+ * options unless they explain why not.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
@@ -145,7 +148,7 @@ export async function until<T>(
   assert.fail(`waited in vain for ${what}`);
 }
 
-/** A place at which code waits until the case lets it go on. */
+/** A breakpoint where code waits until the test resumes it. */
 export class Stop {
   readonly #reached = deferred<void>();
   readonly #released = deferred<void>();

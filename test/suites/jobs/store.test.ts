@@ -1,4 +1,4 @@
-/** The contract of the statements for jobs, on each database. */
+/** Checks that each database implements the job statements according to their contract. */
 import { randomUUID } from 'node:crypto';
 import { beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { newJob } from '../../../packages/holdfast/src/jobs/job-rows.ts';

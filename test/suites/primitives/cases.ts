@@ -1,4 +1,4 @@
-/** All cases of the primitive suite, which tests every primitive on any backend. */
+/** Collects the cases that test every primitive on any backend. */
 
 import { distributionCases } from './distributions.ts';
 import { electionCases } from './elections.ts';

@@ -1,4 +1,4 @@
-/** Primitive cases for distributions: each listed name runs on one replica, also after faults and changes. */
+/** Checks that a distribution runs each name on one replica, even after faults and changes. */
 import { once } from 'node:events';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
@@ -13,7 +13,7 @@ const NAMES = [...'abcdef'];
 
 interface ReplicaOptions {
   readonly distributionName?: string;
-  /** The work ends only when this has resolved. */
+  /** The callback doesn't return until this promise resolves. */
   readonly cleanUp?: Promise<void>;
 }
 
@@ -39,7 +39,10 @@ function startReplica(world: World, names: readonly string[], options: ReplicaOp
 
 type Replica = ReturnType<typeof startReplica>;
 
-/** Waits until each replica holds `count` names. No name may have two holders meanwhile. */
+/**
+ * Waits until each replica holds `count` names, and checks that no name has two holders along the
+ * way.
+ */
 function untilEachHolds(world: World, replicas: readonly Replica[], count: number): Promise<void> {
   return world.until(() => {
     const all = replicas.flatMap(({ held }) => held());

@@ -1,5 +1,6 @@
 /**
- * Primitive cases for elections: one leader per term, increasing terms, and no leader without a lock request.
+ * Checks that each election term has one leader, that terms increase, and that every leader has a
+ * lock request.
  */
 import type { Leader } from '../../../packages/holdfast/src/client/primitives/election.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';

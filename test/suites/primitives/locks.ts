@@ -1,4 +1,4 @@
-/** Primitive cases for the lock, and for inspecting and breaking it. */
+/** Tests locks, including inspecting and breaking them. */
 
 import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
@@ -10,7 +10,7 @@ import { keepSession, type PrimitiveCase, trackSettlement, type World } from './
 export function lockCases(): readonly PrimitiveCase[] {
   return [
     ...LOCKS.map((one) => ({ group: 'lock', ...one })),
-    ...RETRIES.map((one) => ({ group: 'lock under lost answers', ...one })),
+    ...RETRIES.map((one) => ({ group: 'lock with lost responses', ...one })),
     ...OPERATOR.map((one) => ({ group: 'lock, seen and broken by an operator', ...one })),
   ];
 }
@@ -63,7 +63,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'waiters get the lock in order of arrival, with increasing tokens',
+    name: 'waiters get the lock in FIFO order, with increasing tokens',
     run: async (world: World) => {
       const order: string[] = [];
       const tokens: number[] = [];
@@ -84,7 +84,7 @@ const LOCKS = [
       await world.finish(Promise.all(waiting), 'all to have their turn');
       expectEqual(order, ['p1', 'p2', 'p3', 'p4']);
       for (const [i, token] of tokens.entries()) {
-        expectTrue(token > (tokens[i - 1] ?? first.token), 'tokens rise');
+        expectTrue(token > (tokens[i - 1] ?? first.token), 'tokens increase');
       }
     },
   },
@@ -316,7 +316,7 @@ const RETRIES = [
     },
   },
   {
-    name: 'an acquire that is aborted while its answer is lost leaves no lock request',
+    name: "aborting an acquire whose response was lost doesn't leave a lock request behind",
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       await keepSession(client);

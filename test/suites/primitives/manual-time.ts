@@ -1,6 +1,6 @@
 /**
- * Lets time pass by a manual clock, for primitive cases. Fires timers one by one, and settles their
- * effects in between.
+ * Advances a manual clock for the primitive suite. It fires timers one at a time, and lets each
+ * one's effects settle before the next.
  */
 import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import type { Fixture } from './world.ts';

@@ -1,4 +1,4 @@
-/** Primitive cases for barriers, counter, stock, group, unique claims, view, transactions and new epochs. */
+/** Tests barriers, counters, stocks, groups, unique claims, views, transactions, and new epochs. */
 
 import type { GroupEvent } from '../../../packages/holdfast/src/client/primitives/group.ts';
 import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
@@ -192,7 +192,7 @@ const DATA = [
     },
   },
   {
-    name: 'a transaction function applies once, also when its answer was lost',
+    name: 'a transaction function applies once, even if its response is lost',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const deposit = (amount: number) =>

@@ -1,4 +1,4 @@
-/** Primitive cases for locks by name and owner. */
+/** Tests locks that are identified by name and owner. */
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { type PrimitiveCase, trackSettlement, type World } from './world.ts';
 

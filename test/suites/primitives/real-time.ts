@@ -1,6 +1,6 @@
 /**
- * Lets real time pass, for primitive cases on real servers. Also waits for outstanding answers of a
- * busy server.
+ * Waits in real time when the primitive suite runs on real servers. Also waits for a busy server's
+ * pending responses.
  */
 import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';

@@ -1,4 +1,7 @@
-/** Primitive cases for schedules: each run starts once, and another client that continues after a loss. */
+/**
+ * Checks that each scheduled run starts once, and that another client takes over when the lock is
+ * lost.
+ */
 import type { ScheduledRun } from '../../../packages/holdfast/src/client/schedule/scheduled-run.ts';
 import { expectEqual, expectTrue } from '../expect.ts';
 import type { PrimitiveCase, World } from './world.ts';

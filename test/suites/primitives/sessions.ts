@@ -1,4 +1,4 @@
-/** Primitive cases for sessions: renewal, and the loss of a lease. */
+/** Tests session renewal and lost leases. */
 
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { statsOf } from '../../support/client-stats.ts';

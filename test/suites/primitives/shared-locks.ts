@@ -1,4 +1,4 @@
-/** Primitive cases for the read-write lock, the semaphore and the multi-lock. */
+/** Tests read-write locks, semaphores, and multi-locks. */
 import type { LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
@@ -121,11 +121,11 @@ const SEMAPHORE = [
       await permits[1]?.release();
       const next = await late.tryAcquire();
       expectEqual(next?.slot, permits[1]?.slot);
-      expectTrue((next?.token ?? 0) > (permits[1]?.token ?? 0), 'the slot’s token rises');
+      expectTrue((next?.token ?? 0) > (permits[1]?.token ?? 0), "the slot's token increases");
     },
   },
   {
-    name: 'waiters get permits in order of arrival',
+    name: 'waiters get permits in FIFO order',
     run: async (world: World) => {
       const held = await world.client('first').semaphore('s', 1).acquire();
       const order: string[] = [];

@@ -1,6 +1,7 @@
 /**
- * The environment of a primitive case: several clients of one store, connections that can be cut, and
- * control over time. On a real server time is real, so a case takes as long as its leases.
+ * The fixture for the primitive suite: several clients sharing a store, connections that can be
+ * cut, and control over time. Real servers use real time, so a case has to wait for its leases to
+ * expire.
  */
 
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';

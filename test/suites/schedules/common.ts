@@ -139,7 +139,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     expect(signals[0]!.aborted).toBe(true);
   });
 
-  check('a pause skips runs, and outlasts a deployment', async (scene) => {
+  check('a paused schedule skips runs, and stays paused across a deployment', async (scene) => {
     const old = await scene.start({ cron: '*/1 * * * *' });
     await scene.operator.controls.pause(NAME);
     await old.close();
@@ -164,7 +164,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   }
 
   check(
-    'the pause between retries doubles, and the run fails after the last one',
+    'the backoff doubles between retries, and the run fails after the last retry',
     async (scene) => {
       await scene.start({ cron: '1 * * * *', retries: 2, backoff: '1m', work: fail });
       for (const [minute, attempts] of [

@@ -1,4 +1,7 @@
-/** Runs the common behaviour against `holdfast.schedule`, and tests what only runs in a database can do. */
+/**
+ * Runs the common scheduling cases against `holdfast.schedule`, plus cases for features that need a
+ * database.
+ */
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
@@ -291,7 +294,7 @@ function useHooks(): void {
   });
 }
 
-/** Resolves when the replica has frozen. It goes on when it is closed. */
+/** Resolves once the replica is frozen. Closing the replica unfreezes it. */
 function freezeAt({ clock, freeze }: Replica<DatabaseScheduler>, step: Step): Promise<void> {
   return new Promise((resolve) => {
     hooks.set(clock, (reached) => {

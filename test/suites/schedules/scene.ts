@@ -1,6 +1,7 @@
 /**
- * The replicas of one test. A manual clock decides which runs are due, so the machine's speed does not. All tests use one
- * schedule name in one database at the same time, as the parallel tests of a user do.
+ * Sets up the replicas for one test. A manual clock decides which runs are due, so results don't
+ * depend on the machine's speed. All tests share one schedule name and database concurrently, as an
+ * application's parallel tests would.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, type TestContext, vi } from 'vitest';
@@ -23,7 +24,10 @@ export type Work = (run: { scheduledAt: Date; attempt: number; signal: AbortSign
 export interface Scheduler {
   define(cron: string, work: Work, options: DatabaseScheduleOptions): void;
   readonly controls: Record<'pause' | 'resume', (name: string) => Promise<void>>;
-  /** `isDecided`: the moments up to `nowMs` need no more real time to be opened or skipped. */
+  /**
+   * `isDecided` means that every run due by `nowMs` can be opened or skipped without waiting for
+   * more real time.
+   */
   readStatus(
     nowMs: number,
   ): Promise<{ cron: string; isRunning: boolean; isDecided: boolean } | undefined>;
@@ -32,14 +36,14 @@ export interface Scheduler {
   close(): Promise<unknown>;
 }
 
-/** `clock` is the real time of the replica, which stands still while that is frozen. */
+/** `clock` is the replica's real-time clock, which stops while the replica is frozen. */
 export type OpenScheduler<S> = (locks: LockClient, clock: PausableClock) => Promise<S>;
 
 /** After `freeze`, no timer of the replica fires. The others cannot tell that from a crash. */
 export type Replica<S> = S & { freeze(): void };
 
 export class Scene<S extends Scheduler = Scheduler> {
-  /** The minute of the run, for each attempt that has begun. */
+  /** The scheduled minute of every attempt that has started. */
   readonly begun: number[] = [];
   /** A replica that defines nothing. */
   operator!: S;

@@ -1,7 +1,6 @@
 /**
- * The simulated network between one process and the backend. It delays and loses requests and
- * answers, delivers requests after their sender has timed out, breaks streams, and can be
- * partitioned.
+ * Simulates the network between a process and the backend. It delays and drops requests and
+ * responses, delivers requests after the sender times out, breaks streams, and can be partitioned.
  */
 
 import { type ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';

@@ -1,6 +1,7 @@
 /**
- * Known bugs of other lock clients, planted into ours. Each one changes requests or answers, so that the client, the backend
- * or the etcd adapter behaves as if it had the bug. The simulation must detect every one of them.
+ * Known bugs from other lock clients, injected into ours. Each one alters requests or responses so
+ * that the client, backend, or etcd adapter behaves as if it had the bug. The simulation must catch
+ * them all.
  */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
@@ -131,7 +132,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       ignoreFailedNotices(ignoreFailedRenewals(backend, isSessionLost), isSessionLost),
   },
   {
-    name: 'a renewal without an answer counts as a success',
+    name: 'a renewal without a response counts as a success',
     seen: 'redisson 5698, ClickHouse 116690',
     wrap: (backend) => ignoreFailedRenewals(backend, isTransient),
   },
@@ -204,7 +205,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       }),
   },
   {
-    name: 'the token is that of a later answer',
+    name: 'the token comes from a later response',
     seen: "etcdctl exports the header's revision as ETCD_LOCK_REV",
     wrap: (backend) =>
       override(backend, {
@@ -223,7 +224,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     observe: observeReplicas,
   },
   {
-    name: 'an addition is repeated when its answer was lost',
+    name: 'an addition is applied again when its response is lost',
     seen: 'etcd 18424, 12020; Jepsen on jetcd 0.8.2',
     wrap: repeatLostWrites,
   },

@@ -1,4 +1,7 @@
-/** Sends all messages of a backend, or of a key-value store, along a route. A request that has left cannot be aborted. */
+/**
+ * Sends all of a backend's or key-value store's messages through a route. A request can't be
+ * aborted once it's sent.
+ */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';

@@ -191,7 +191,7 @@ class Scenario {
     const count = Number(value ?? -1n);
     if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
       this.#world.violate(
-        `the counter is ${count} after ${this.#counted} additions and ${this.#possiblyCounted} without an answer`,
+        `the counter is ${count} after ${this.#counted} additions and ${this.#possiblyCounted} without a response`,
       );
     }
   }
@@ -292,7 +292,8 @@ class Scenario {
   ): Promise<void> {
     this.grants++;
     const newest = this.#newest.get(lock) ?? 0;
-    // The answer with the grant may still be on its way when an operator revokes its lease.
+    // The response that carries the grant may still be in flight when an operator revokes its
+    // lease.
     if (grant.token <= newest && !this.#isRecentlyRevoked(grant)) {
       this.#world.violate(`"${lock}" was granted with ${grant.token} after ${newest}`);
     }

@@ -1,4 +1,7 @@
-/** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
+/**
+ * Guard suite subjects that store their data in PostgreSQL, plus a PostgreSQL adapter that
+ * implements every optional method.
+ */
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { DatabaseAdapter } from '../../../packages/holdfast/src/database/adapter/contract.ts';
@@ -127,7 +130,10 @@ export function postgresSubject(url: () => string): GuardSubject<Sql> {
   };
 }
 
-/** The work gets a connection that was admitted as the proxy admits those of a migration tool. */
+/**
+ * The callback gets a connection that passed the same token check that the proxy applies to a
+ * migration tool's connections.
+ */
 export function migrationSubject(url: () => string): GuardSubject<Sql> {
   const open: GuardFixture<Sql>['open'] = async () => ({
     withFence: (grant, work) =>

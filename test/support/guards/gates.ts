@@ -1,4 +1,6 @@
-/** The subjects of the guard suite that stand in front of a resource, and get the grant with each request. */
+/**
+ * Guard suite subjects that sit in front of a resource, and receive the grant with each request.
+ */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, createConnection } from 'node:net';

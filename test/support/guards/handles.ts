@@ -1,4 +1,4 @@
-/** The subjects of the guard suite whose work gets a handle, and no transaction. */
+/** Guard suite subjects whose callbacks get a handle instead of a transaction. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import {

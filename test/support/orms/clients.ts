@@ -1,4 +1,7 @@
-/** The same few operations in the query language of each client. The compiler checks them against `TransactionOf`. */
+/**
+ * Implements the same few operations with each client's query API. The compiler checks them against
+ * `TransactionOf`.
+ */
 import { PrismaPg } from '@prisma/adapter-pg';
 import { eq } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
@@ -43,8 +46,8 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
 }
 
 /**
- * PgBouncer has no prepared statements before version 1.21. With `fetch_types`, postgres.js ends the process if PgBouncer
- * accepts a connection while the database is down.
+ * PgBouncer doesn't support prepared statements before version 1.21. With `fetch_types` on,
+ * postgres.js crashes the process if PgBouncer accepts a connection while the database is down.
  */
 const openPostgresJs = (url: string, max: number) =>
   postgres(url, { max, prepare: false, fetch_types: false, onnotice: () => {} });

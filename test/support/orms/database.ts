@@ -1,4 +1,7 @@
-/** A database as in production: one role owns the schemas, another runs the application, and neither is a superuser. */
+/**
+ * A production-like database: one role owns the schemas, another runs the application, and neither
+ * is a superuser.
+ */
 
 import pg from 'pg';
 import { installSql } from '../guard-schema.ts';

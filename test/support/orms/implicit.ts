@@ -1,7 +1,7 @@
 /**
- * The libraries for implicit transactions, on PostgreSQL and MySQL. Their operations ignore `tx`, as the services of an
- * application do. typeorm-transactional patches TypeORM for good, so a test file that opens it belongs in `ALONE` of
- * vitest.config.ts.
+ * Fixtures for implicit transaction libraries on PostgreSQL and MySQL. Their operations ignore
+ * `tx`, as an application's services would. typeorm-transactional patches TypeORM permanently, so
+ * add any test file that opens it to `ALONE` in vitest.config.ts.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Transaction } from 'sequelize';
@@ -67,7 +67,10 @@ export async function openNestjsCls(url: string, poolSize: number) {
 }
 
 const storage = new AsyncLocalStorage<Record<string, Transaction | null>>();
-/** What Sequelize needs of a namespace of cls-hooked, whose own hooks would slow the process down for good. */
+/**
+ * The parts of a cls-hooked namespace that Sequelize uses. The real library's hooks would
+ * permanently slow down the process.
+ */
 const namespace = {
   bind() {},
   run: (work: () => void) => void storage.run(Object.create(storage.getStore() ?? null), work),

@@ -1,4 +1,7 @@
-/** The same few operations in each library that serves both PostgreSQL and MySQL. The compiler checks them against `OrmTransaction`. */
+/**
+ * Implements the same few operations in each library that supports both PostgreSQL and MySQL. The
+ * compiler checks them against `OrmTransaction`.
+ */
 import knex from 'knex';
 import { type Dialect, Kysely, sql } from 'kysely';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';

@@ -1,4 +1,4 @@
-/** The clients of the guard for MySQL, with the same operations as those for PostgreSQL. */
+/** MySQL clients for the guard tests, with the same operations as the PostgreSQL clients. */
 import { PrismaMariaDb } from '@prisma/adapter-mariadb';
 import { eq } from 'drizzle-orm';
 import { mysqlTable, text } from 'drizzle-orm/mysql-core';

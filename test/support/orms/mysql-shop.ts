@@ -1,4 +1,7 @@
-/** One server with the table `sales` for a test file. `HOLDFAST_TEST_MYSQL` chooses the product, and then all clients run. */
+/**
+ * Starts one server with a `sales` table for a test file. Setting `HOLDFAST_TEST_MYSQL` picks the
+ * server product and enables every client.
+ */
 import { randomUUID } from 'node:crypto';
 import { createPool, type Pool, type PoolOptions, type RowDataPacket } from 'mysql2/promise';
 import { afterAll, beforeAll, beforeEach, onTestFinished } from 'vitest';

@@ -1,4 +1,4 @@
-/** Generates the Prisma client of `schema.prisma`, once for each schema and version. */
+/** Generates a Prisma client from `schema.prisma`, once per schema and version. */
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Makes a subject of the guard suite from any client of PostgreSQL or MySQL. */
+/** Turns any PostgreSQL or MySQL client into a subject for the guard suite. */
 import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import type { OrmClient } from '../../../packages/holdfast/src/database/orms/index.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';

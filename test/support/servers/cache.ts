@@ -50,7 +50,7 @@ export async function startVarnish(vcl: string): Promise<HttpServer> {
   const daemon = await startDaemon({
     command: 'varnishd',
     args: [
-      // Without a jail, varnishd does not change its user and needs no service account.
+      // Without a jail, varnishd doesn't switch users, so it doesn't need a service account.
       ...['-F', '-j', 'none', '-n', join(directory, 'work'), '-f', config],
       ...['-a', `127.0.0.1:${port}`, '-T', 'none', '-s', 'malloc,32m'],
       ...['-p', 'default_grace=0', '-p', 'default_keep=0'],

@@ -1,6 +1,6 @@
 /**
- * Runs real servers for tests and experiments. Each uses a free loopback port and its own
- * directory. It is ready when it answers; `stop` ends it by its process id and removes its files.
+ * Runs real servers for tests and proofs. Each gets a free loopback port and its own directory, and
+ * is ready once it responds. `stop` kills it by PID and removes its files.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { randomInt } from 'node:crypto';
@@ -31,7 +31,7 @@ export interface Daemon extends AsyncDisposable {
   stopProcess(): Promise<void>;
   /** Kills the process and keeps its files. */
   kill(): Promise<void>;
-  /** Ends the process and removes its files. Idempotent. */
+  /** Kills the process and removes its files. It's safe to call more than once. */
   stop(): Promise<void>;
 }
 

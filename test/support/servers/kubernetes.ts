@@ -40,7 +40,10 @@ export class Cluster {
     this.#port = port;
   }
 
-  /** Begins with an empty store, also if the cluster has run before. `etcdPort` replaces `holdfast server run`. */
+  /**
+   * Starts with an empty store, even if the cluster has run before. Pass `etcdPort` to use etcd
+   * instead of `holdfast server run`.
+   */
   async build(etcdPort?: number): Promise<void> {
     await this.#kill();
     const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });

@@ -1,4 +1,4 @@
-/** Starts a replica set of three MongoDB members. */
+/** Starts a three-member MongoDB replica set. */
 import { MongoClient } from 'mongodb';
 import type { Context } from '../../../scripts/experiment.ts';
 import { eventually } from '../waiting.ts';

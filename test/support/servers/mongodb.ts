@@ -1,4 +1,4 @@
-/** Starts MongoDB on temporary files, by default as a replica set of one member. */
+/** Starts MongoDB in a temporary directory, as a single-member replica set by default. */
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,7 +6,10 @@ import { MongoClient } from 'mongodb';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
 export interface Mongo extends Daemon {
-  /** Names the database `test`. With `hasLogin`, its user has only the role `readWrite` there. */
+  /**
+   * Points to the `test` database. With `hasLogin`, the user only has the `readWrite` role on that
+   * database.
+   */
   readonly url: string;
   /** Has all rights. */
   readonly rootUrl: string;

@@ -1,4 +1,4 @@
-/** Starts MariaDB or MySQL on temporary files, with an empty database `test`. */
+/** Starts MariaDB or MySQL in a temporary directory, with an empty `test` database. */
 import { execFile } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { userInfo } from 'node:os';
@@ -23,7 +23,7 @@ export interface Mysql extends Daemon {
   restart(): Promise<Mysql>;
 }
 
-/** MySQL is installed on first use, into a folder of its own, because Debian's `mysqld` is MariaDB. */
+/** Installs MySQL into a separate folder on first use, because Debian's `mysqld` is MariaDB. */
 export async function startMysql(
   product: 'MariaDB' | 'MySQL' = 'MariaDB',
   serverArgs: readonly string[] = [],

@@ -1,7 +1,7 @@
 /**
- * An object store in memory for tests, with the conditional requests of RFC 9110 (`If-Match`,
- * `If-None-Match`) and ETags like those of S3. It can imitate the faults of real stores. It records
- * all accepted writes. The path of an object is `/bucket/key`.
+ * An in-memory object store with RFC 9110 conditional requests (`If-Match`, `If-None-Match`) and
+ * S3-style ETags. It can emulate faults seen in real stores, and records every accepted write.
+ * Objects live at `/bucket/key`.
  */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -14,11 +14,11 @@ import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts'
 export interface ObjectServerFaults {
   /** Ignores all conditions of a put. */
   ignoreConditions?: boolean;
-  /** Ignores `If-Match`, but honours `If-None-Match: *`. */
+  /** Ignores `If-Match`, but honors `If-None-Match: *`. */
   ignoreIfMatch?: boolean;
   /** Waits this long between the check of a condition and the write, so that concurrent puts all pass the check. */
   writeDelayMs?: number;
-  /** For this many puts: applies the put, then closes the connection without an answer. */
+  /** How many puts to apply and then close the connection without responding. */
   loseAnswers?: number;
   /** For this many conditional puts: answers 409, like S3 under contention. */
   conflicts?: number;

@@ -1,6 +1,6 @@
 /**
- * Real servers that imitate managed PostgreSQL, with settings, rights, replaced functions and proxies.
- * docs/production/platforms.md names the sources.
+ * Emulates managed PostgreSQL services on real servers, using settings, privileges, replaced
+ * functions, and proxies. See docs/production/platforms.md for sources.
  */
 import assert from 'node:assert/strict';
 import { randomInt } from 'node:crypto';
@@ -10,7 +10,10 @@ import { pipeline } from 'node:stream';
 import { type Postgres, type PostgresOptions, startPgBouncer, startPostgres } from './postgres.ts';
 
 export interface PostgresPlatform extends PostgresOptions {
-  /** What a superuser runs first. The application has the role `app`, which only owns the database. */
+  /**
+   * Setup SQL to run as a superuser. The application uses the `app` role, which only owns the
+   * database.
+   */
   readonly sql?: string;
   /** What stands between the application and the server. */
   readonly front?: 'pooler' | 'proxy';
@@ -39,7 +42,7 @@ export const POSTGRES_PLATFORMS: Readonly<Record<string, PostgresPlatform>> = {
   'Supabase, session mode': { ...SUPABASE, front: 'proxy' },
   'Supabase, transaction mode': { ...SUPABASE, front: 'pooler' },
   RDS: {},
-  // Aurora does not document its `fsync`, so the imitation has the worse value.
+  // Aurora doesn't document its `fsync` setting, so we emulate the worst case.
   Aurora: {
     settings: { fsync: 'off' },
     sql: `create function pg_catalog.aurora_version() returns text return '15.4.0';

@@ -71,7 +71,8 @@ function makeCluster(data: string, user: User | undefined): void {
   const [version] = run('initdb', ['--version']).match(/\d+/)!;
   const template = join(CACHE, `postgres-cluster-${version}`);
   if (existsSync(template)) {
-    // With `/.`, also if the template is a symbolic link. Otherwise the server would change the template.
+    // The `/.` copies the contents even if the template is a symbolic link. Otherwise, the server
+    // would modify the template.
     run('cp', ['-a', `${template}/.`, data]);
     return;
   }
@@ -113,7 +114,7 @@ export async function stopReplication(standby: Postgres): Promise<void> {
   await eventually(async () => (await count()) === '0', 'the end of the replication');
 }
 
-/** Waits for `work`, and cancels every commit that waits for the synchronous standby meanwhile. */
+/** Until `work` settles, cancels every commit that's waiting for the synchronous standby. */
 export async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>): Promise<T> {
   let isDone = false;
   const cancelling = eventually(async () => {
@@ -239,7 +240,9 @@ begin
 end $$`;
 
 export interface PgBouncer extends Daemon {
-  /** With `/locks` in place of its last part, it leads to the same database through a second pool. */
+  /**
+   * Replace the last path segment with `/locks` to reach the same database through a second pool.
+   */
   readonly url: string;
 }
 

@@ -16,11 +16,14 @@ export interface TcpProxy extends AsyncDisposable {
   silence(at?: number): void;
   /** The bytes that were sent into silenced connections. A full buffer stops the count. */
   readonly swallowedBytes: number;
-  /** Forwards the next `count` requests that match, and closes their connections in place of the answers. */
+  /**
+   * Forwards the next `count` matching requests, and then closes their connections instead of
+   * delivering the responses.
+   */
   loseAnswers(request: RegExp, count: number): void;
   /** The number of answers that the server has sent and `loseAnswers` has dropped. */
   lostAnswers: number;
-  /** The round trips that have begun on all connections. Requests with no answer between them count as one. */
+  /** The number of round trips started across all connections. Pipelined requests count as one. */
   roundTrips: number;
   close(): Promise<void>;
 }

@@ -1,6 +1,7 @@
 /**
- * Imitates managed Redis services with a real Redis. Its settings remove commands, and a proxy restricts scripts and
- * changes the answer of `INFO`. An imitation has the restrictions of a service, and nothing of its implementation.
+ * Emulates managed Redis services on a real Redis server. The configuration disables commands, and
+ * a proxy restricts scripts and rewrites `INFO` responses. This reproduces a service's
+ * restrictions, but not its implementation.
  */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -123,7 +124,10 @@ export async function startRestricted(restrictions: Restrictions): Promise<Serve
   };
 }
 
-/** Each script gets a restricted `redis` in place of the global one, which changes its hash. */
+/**
+ * Rewrites each script to use a restricted `redis` object instead of the global one. This changes
+ * the script's hash.
+ */
 function createRewriter({ notInScripts = [], changeInfo = '', prelude = '' }: Restrictions) {
   const info = `local function info(section) local text = redis.call('INFO', section or 'default') ${changeInfo} return text end`;
   const sandbox = `${info}

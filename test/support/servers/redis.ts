@@ -9,7 +9,7 @@ import { startProxy } from './proxy.ts';
 export interface Redis extends Daemon {
   readonly url: string;
   readonly options: RedisOptions;
-  /** Sends one command on a connection of its own. */
+  /** Sends one command on a separate connection. */
   command(name: string, ...args: (string | number)[]): Promise<unknown>;
   /** Starts it again after `kill()`, on the same port and files. */
   restart(): Promise<Redis>;

@@ -1,6 +1,6 @@
 /**
- * Starts SeaweedFS, an object store with the protocol of S3, and creates a bucket. Its first conditional write takes
- * about 20 s.
+ * Starts SeaweedFS, an S3-compatible object store, and creates a bucket. The first conditional
+ * write takes about 20 s.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

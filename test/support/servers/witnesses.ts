@@ -1,4 +1,4 @@
-/** Starts a group of witnesses, each in a process of `holdfast witness run`. */
+/** Starts a group of witnesses as separate `holdfast witness run` processes. */
 
 import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -46,7 +46,7 @@ export interface WitnessProcesses extends AsyncDisposable {
   /** Both may hold any lock. */
   readonly keys: Readonly<Record<Holder, SignerKey>>;
   readonly keyFiles: Readonly<Record<Holder, string>>;
-  /** The value of the option `witnesses`: for a holder, or for a guard. */
+  /** Returns the `witnesses` option for a holder or a guard. */
   open(
     holder?: Holder,
     options?: Omit<WitnessesOptions, 'key'> & { readonly policy?: string },

@@ -1,4 +1,6 @@
-/** Compiles the addon of better-sqlite3 on first use, because this repository runs no install scripts. */
+/**
+ * Compiles the better-sqlite3 addon on first use, because this repository disables install scripts.
+ */
 import { execFile } from 'node:child_process';
 import {
   cpSync,
@@ -16,7 +18,10 @@ import { promisify } from 'node:util';
 const BUILD_MS_MAX = 600_000;
 const require = createRequire(import.meta.url);
 
-/** Returns the path for the option `nativeBinding`. Only a benchmark needs the optimized build, which takes minutes. */
+/**
+ * Returns the path to pass as the `nativeBinding` option. Only benchmarks need the optimized build,
+ * which takes minutes.
+ */
 export async function buildBetterSqlite({
   isOptimized = false,
 }: {
@@ -34,7 +39,7 @@ export async function buildBetterSqlite({
   );
   if (existsSync(addon)) return addon;
   mkdirSync(cache, { recursive: true });
-  // Each process builds in a folder of its own, because several may begin at once.
+  // Each process builds in a separate folder, because several may start at once.
   const cwd = mkdtempSync(join(cache, 'build-'));
   try {
     cpSync(dirname(manifest), cwd, { recursive: true });

@@ -1,4 +1,7 @@
-/** What a database guard promises to ordinary code, beyond the guard suite. The cases need no test runner. */
+/**
+ * Tests the database guard guarantees that the guard suite doesn't cover. These cases don't need a
+ * test runner.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
@@ -45,7 +48,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     await assert.rejects(holdfast.withLock('a', work), { code: 'lock-lost' });
     assert.deepEqual(await readAll(), {});
   },
-  async 'a fenced transaction of the application keeps newer holders out, and refuses older ones'({
+  async "an application's fenced transaction blocks newer holders and rejects older ones"({
     holdfast,
     transaction,
     read,

@@ -1,4 +1,4 @@
-/** The cases for both clients of MongoDB. */
+/** Cases shared by both MongoDB clients. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type ClientSession, MongoClient } from 'mongodb';
@@ -171,7 +171,7 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     await holdfast.withLock('a', save);
     assert.deepEqual(await readAll(), { a: 'new' });
   },
-  async 'models cannot leave the session for a transaction of their own'({
+  async "models can't leave the session to start their own transaction"({
     holdfast,
     mongoose,
     Note,

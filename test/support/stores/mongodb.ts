@@ -1,4 +1,4 @@
-/** Notes in MongoDB, through the official driver. */
+/** Implements the notes store on MongoDB, using the official driver. */
 import { type ClientSession, MongoClient } from 'mongodb';
 import { createHoldfast } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../servers/mongodb.ts';

@@ -1,4 +1,4 @@
-/** Notes in MySQL, through mysql2. */
+/** Implements the notes store on MySQL, using mysql2. */
 import {
   createConnection,
   createPool,

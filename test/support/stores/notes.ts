@@ -1,4 +1,7 @@
-/** Texts under names, in any database that has a guard. Tests, experiments and benchmarks use all databases through it. */
+/**
+ * A small store of named strings, called notes. It gives tests, proofs, and benchmarks one
+ * interface to every database that has a guard.
+ */
 import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
 import type { JobCalls } from '../../../packages/holdfast/src/jobs/calls.ts';
 import type { Context } from '../../../scripts/experiment.ts';

@@ -1,4 +1,4 @@
-/** Notes in PostgreSQL, through pg. */
+/** Implements the notes store on PostgreSQL, using pg. */
 import { existsSync } from 'node:fs';
 import pg from 'pg';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';

@@ -1,4 +1,4 @@
-/** The cases for both clients of SQLite. */
+/** Cases shared by both SQLite clients. */
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -200,7 +200,7 @@ const CASES: Cases<SqliteFixture> = {
     });
     assert.deepEqual(await readAll(), {});
   },
-  async 'hidden commits are refused, and savepoints and triggers work'({ holdfast, readAll }) {
+  async 'rejects hidden commits, but allows savepoints and triggers'({ holdfast, readAll }) {
     const trigger =
       'create trigger t after delete on notes begin select case 1 when 1 then 2 end; end';
     await holdfast.withLock('a', (tx) => {
@@ -222,7 +222,7 @@ const CASES: Cases<SqliteFixture> = {
     });
     assert.deepEqual(await readAll(), { a: 'x' });
   },
-  async 'a call that the work starts runs after its commit, also through another guard'({
+  async 'a call started by the callback runs after the commit, even through another guard'({
     holdfast,
     guard,
     locks,
@@ -412,7 +412,7 @@ const CASES: Cases<SqliteFixture> = {
       createHoldfast(() => shared),
       refusal,
     );
-    // @ts-expect-error: the guard needs a connection of its own
+    // @ts-expect-error: the guard needs a dedicated connection
     await assert.rejects(createHoldfast(shared), refusal);
     assert.deepEqual(describe(), before);
     shared.close();

@@ -1,4 +1,7 @@
-/** Notes in SQLite. They use only what better-sqlite3 and node:sqlite have in common. */
+/**
+ * Implements the notes store on SQLite, using only the API that better-sqlite3 and node:sqlite
+ * share.
+ */
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';

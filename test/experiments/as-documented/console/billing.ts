@@ -1,4 +1,7 @@
-/** Workers for a billing run, and a provider that lacks some addresses, and takes the last payment without answering. */
+/**
+ * Sets up billing workers and a payment provider. The provider is missing some addresses, and
+ * accepts the last payment without responding.
+ */
 import { spawn } from 'node:child_process';
 import { createServer } from 'node:http';
 import { fileURLToPath } from 'node:url';

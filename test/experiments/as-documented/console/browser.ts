@@ -1,4 +1,4 @@
-/** Chromium, and a console for it to open. */
+/** Starts Chromium and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
 import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, type Handler } from '../../../../packages/holdfast/src/http/index.ts';

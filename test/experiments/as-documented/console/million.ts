@@ -1,4 +1,4 @@
-/** A database with a million jobs, the console pages to time against it, and how to time them. */
+/** Fills a database with a million jobs, and times console pages against it. */
 import { readFile } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';

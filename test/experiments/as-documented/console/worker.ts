@@ -1,4 +1,7 @@
-/** A worker that bills customers, with one job for each. Its arguments are the URLs of the database and of the provider. */
+/**
+ * A worker that runs one billing job per customer. Takes the database URL and the provider URL as
+ * arguments.
+ */
 import pg from 'pg';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 

@@ -1,4 +1,4 @@
-/** An application that is busy and healthy, and the four troubles that it can get into. */
+/** A busy, healthy application, plus four problems that the test can trigger in it. */
 import { once } from 'node:events';
 import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -64,7 +64,7 @@ export async function startWorkload(context: Context, url: string) {
   };
 }
 
-/** The first late write passes its grant as text, and the others pass the object. */
+/** The first stale write passes a serialized grant, and the others pass the grant object. */
 async function writeLate(late: LockClient, newer: LockClient, write: Write): Promise<void> {
   for (const name of ['seat-1', 'seat-2', 'seat-3']) {
     const grant = await late.acquire(name);
@@ -77,7 +77,7 @@ async function writeLate(late: LockClient, newer: LockClient, write: Write): Pro
     await write(await newer.acquire(name), name);
     const cause = await write(presented, name).catch((error) => error);
     if (!HoldfastError.is(cause))
-      throw new Error('the guard has not refused a late write', { cause });
+      throw new Error("the guard didn't reject a stale write", { cause });
   }
 }
 

@@ -1,11 +1,14 @@
-/** A laptop sleeps after the first package of its release, and wakes up after the next release. */
+/**
+ * A laptop falls asleep after publishing the first package in a release, and wakes up after the
+ * next release is out.
+ */
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'artifact-publishing',
-  about: 'a laptop sleeps in the middle of a release: one release, or a mixture of two',
-  expected: { 'newest packages': 'v2 v2 v2', 'late uploads refused': 1 },
+  about: "a laptop that falls asleep while publishing can't overwrite the next release",
+  expected: { 'newest packages': 'v2 v2 v2', 'stale uploads rejected': 1 },
   controls: [withoutGuard('gate.ts', 'http', { 'newest packages': 'v2 v1 v2' })],
   async drive(app) {
     const registry = await app.assignPort('REGISTRY_PORT');
@@ -18,6 +21,6 @@ export const story = defineStory({
     );
     const download = async (name: string) => (await fetch(`${registry}/${name}`)).text();
     const versions = await Promise.all(['server', 'client', 'docs'].map(download));
-    return { 'newest packages': versions.join(' '), 'late uploads refused': countStale(late) };
+    return { 'newest packages': versions.join(' '), 'stale uploads rejected': countStale(late) };
   },
 });

@@ -1,4 +1,7 @@
-/** One command starts the application. A replica is paused in a booking, while Chromium books the same seat at another. */
+/**
+ * Starts the application with one command. One replica pauses in the middle of a booking, while
+ * Chromium books the same seat through another.
+ */
 
 import { chromium } from 'playwright-core';
 import { locate } from '../../../../scripts/packages.mjs';
@@ -9,12 +12,12 @@ import { defineStory, withoutGuard } from './support/story.ts';
 export const story = defineStory({
   name: 'booking',
   about:
-    'a whole application with three replicas, one of them paused: a seat has one guest, or two',
+    "a full application with three replicas doesn't double-book a seat when one replica pauses",
   needs: { ...POSTGRES_NEEDS, chromium: 'chromium' },
   expected: {
     'guests on seat B4': 'Ben',
-    'answer to Adelheid': 'failed',
-    'reports of one run': 1,
+    'response to Adelheid': 'failed',
+    'reports from one run': 1,
     'console without a login': 401,
   },
   controls: [withoutGuard('server.ts', 'postgres', { 'guests on seat B4': 'Adelheid, Ben' })],
@@ -63,8 +66,8 @@ export const story = defineStory({
     await page.getByText('nightly-report').first().waitFor();
     return {
       'guests on seat B4': guests.split(', ').sort().join(', '),
-      'answer to Adelheid': String(answer),
-      'reports of one run': reports,
+      'response to Adelheid': String(answer),
+      'reports from one run': reports,
       'console without a login': (await fetch(`${third}/admin/locks`)).status,
     };
   },

@@ -1,10 +1,13 @@
-/** The old instance resumes while the new one works on a message. The control also records finished messages. */
+/**
+ * The old bot instance resumes while the new one is handling a message. The control also records
+ * which messages it has finished.
+ */
 import { provideBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'bot-deployment',
-  about: 'a bot is replaced while it answers: a message gets one answer, or two',
+  about: "a bot that's redeployed while handling a message replies only once",
   needs: { 'g++': 'g++', make: 'make' },
   expected: { 'answers to "hello"': 1 },
   controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],

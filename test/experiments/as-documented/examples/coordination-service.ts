@@ -13,8 +13,8 @@ const EXPIRY_MS_MAX = 10_000;
 
 export const story = defineStory({
   name: 'coordination-service',
-  about: 'etcd clients use compare-and-set, leases, and watches: nothing is missed, or it is',
-  columns: ['as it is', 'changed'],
+  about: 'etcd clients use compare-and-set, leases, and watches without missing a change',
+  columns: ['as written', 'changed'],
   expected: {
     'hosts after a restart': 'b,a,c',
     'the dead host is reported': true,
@@ -47,7 +47,7 @@ export const story = defineStory({
     );
     program.child.kill('SIGKILL');
     await program.ended();
-    app.say('is killed, and starts again', 'server');
+    app.say('is killed and restarted', 'server');
     app.env.ETCD_URL = `http://127.0.0.1:${(await startServer(app, './data')).port}`;
     return {
       'hosts after a restart': /stores (.*)/.exec(await app.run('host-c', 'register.ts c'))![1]!,

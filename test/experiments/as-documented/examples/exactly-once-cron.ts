@@ -6,7 +6,7 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'exactly-once-cron',
-  about: 'a replica freezes in the middle of a scheduled run: the run commits once, or twice',
+  about: 'a scheduled run commits once, even though a replica freezes halfway through it',
   needs: POSTGRES_NEEDS,
   expected: { 'replicas that committed the run': 'blue' },
   controls: [

@@ -1,4 +1,7 @@
-/** Anna's lock server is killed while her request is open. She gets the lock from the next one, and is then paused. */
+/**
+ * Anna's lock server is killed while her request is pending. She gets the lock from the next
+ * server, and is then paused.
+ */
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import { eventually } from '../../../support/waiting.ts';
 import { countStale } from './support/application.ts';
@@ -8,12 +11,12 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'file-lock-service',
-  about: 'a lock server is killed in the middle of a grant, and its client writes late',
+  about: "a lock request survives a lock server crash, and the client's stale write is rejected",
   needs: { etcd: 'etcd-server' },
   expected: {
     'anna keeps her place and token': true,
     "the report has ben's name": true,
-    'late writes refused': 1,
+    'stale writes rejected': 1,
   },
   controls: [withoutGuard('sign.ts', 'file', { "the report has ben's name": false })],
   async drive(app, context) {
@@ -32,7 +35,7 @@ export const story = defineStory({
     );
     const { token } = (await findLockRequest())!;
     first.program.child.kill('SIGKILL');
-    app.say(`waits with token ${token}, and her server is killed`, 'anna');
+    app.say(`is waiting with token ${token} when her lock server is killed`, 'anna');
     await earlier.release();
     await anna.paused();
     await app.run('ben', 'sign.ts ben');
@@ -41,7 +44,7 @@ export const story = defineStory({
     return {
       'anna keeps her place and token': late.includes(`has token ${token}\n`),
       "the report has ben's name": app.read('shared/report.txt').includes('ben'),
-      'late writes refused': countStale(late),
+      'stale writes rejected': countStale(late),
     };
   },
 });

@@ -1,11 +1,14 @@
-/** The coordinator is paused before it gives green to a side road, and one of three voters reboots. */
+/**
+ * The coordinator is paused just before it turns a side road's light green, and one of three voters
+ * reboots.
+ */
 import { freePort } from '../../../support/servers/daemon.ts';
 import { startEtcdCluster } from '../../../support/servers/etcd.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'green-wave',
-  about: 'a former coordinator of traffic lights sends one more green: refused, or both roads go',
+  about: "a deposed traffic light coordinator can't give two crossing roads a green light",
   needs: { etcd: 'etcd-server' },
   expected: { 'conflicting greens': 0 },
   controls: [withoutGuard('light.ts', 'stream', { 'conflicting greens': 1 })],
@@ -24,7 +27,7 @@ export const story = defineStory({
     await cluster.members[2]!.kill();
     const rebooted = await cluster.members[2]!.restart();
     cleanup(() => rebooted.stop());
-    app.say('A member of the cluster is killed, and starts again with the votes on its disk.');
+    app.say('A cluster member is killed, and restarts with the votes it saved to disk.');
     app.start('next', command);
     const first = lights[0]!;
     await first.printed(/green main.*green main/s);

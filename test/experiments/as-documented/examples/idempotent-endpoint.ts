@@ -1,4 +1,7 @@
-/** A replica is killed between a payment and its row. The client returns only after another replica has stored that. */
+/**
+ * A replica is killed after making a payment but before recording it. The client doesn't retry
+ * until another replica has recorded the payment.
+ */
 import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -6,9 +9,9 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'idempotent-endpoint',
-  about: 'a client repeats a payment whose replica has died: it pays once, or each time',
+  about: 'a client retries a payment after a replica crashes, and is charged only once',
   needs: POSTGRES_NEEDS,
-  expected: { charges: 1, 'cents stored': 500, statuses: '201,201,422', 'same answer': true },
+  expected: { charges: 1, 'cents stored': 500, statuses: '201,201,422', 'same response': true },
   controls: [
     {
       change: "server.ts ignores the client's key",
@@ -42,7 +45,7 @@ export const story = defineStory({
       charges: provider.output.match(/charges/g)!.length,
       'cents stored': await sumUp(),
       statuses: answers.map(({ status }) => status).join(),
-      'same answer': first === second,
+      'same response': first === second,
     };
   },
 });

@@ -1,17 +1,17 @@
-/** One customer keeps a lock, and two workers of another customer ask for the same name. */
+/** One customer holds a lock while two of another customer's workers request the same lock name. */
 import { startServer } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'isolated-tenants',
-  about: 'two customers use one name for a lock: both can work, or one blocks the other',
-  columns: ['a tenant each', 'one for both'],
-  expected: { 'holders of the bakery': 1, 'holders of the florist': 1 },
+  about: 'two tenants use the same lock name without blocking each other',
+  columns: ['separate tenants', 'shared tenant'],
+  expected: { 'bakery lock holders': 1, 'florist lock holders': 1 },
   controls: [
     {
-      change: 'all workers log in to one tenant',
+      change: 'all workers log in as the same tenant',
       edits: [['worker.ts', "process.argv[2] ?? 'bakery'", "'bakery'"]],
-      harm: { 'holders of the bakery': 1, 'holders of the florist': 0 },
+      harm: { 'bakery lock holders': 1, 'florist lock holders': 0 },
     },
   ],
   async drive(app) {
@@ -23,8 +23,8 @@ export const story = defineStory({
       return workers.filter(({ output }) => output.includes('holds')).length;
     };
     return {
-      'holders of the bakery': await countHolders('bakery'),
-      'holders of the florist': await countHolders('florist'),
+      'bakery lock holders': await countHolders('bakery'),
+      'florist lock holders': await countHolders('florist'),
     };
   },
 });

@@ -1,4 +1,7 @@
-/** The server changes an order, hides it, and shows the order of yesterday with the true proofs of yesterday. */
+/**
+ * The server alters an order, hides it, and replays yesterday's version with yesterday's valid
+ * proofs.
+ */
 
 import { createHash } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -11,18 +14,18 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'lying-file-server',
-  about: 'a file server lies about a directory: caught, or believed',
+  about: 'witnesses let a client detect a file server that lies about a directory',
   columns: ['with witnesses', 'without'],
   expected: {
     'after a late upload': 'believes 42.txt: paid',
     'the truth': 'believed',
-    'a wrong content': 'caught',
+    'altered content': 'caught',
     'a hidden file': 'caught',
     'an old state': 'caught',
   },
   controls: [
     {
-      change: 'the auditor reads what the server shows',
+      change: 'the auditor trusts whatever the server returns',
       edits: [
         [
           'audit.ts',
@@ -31,7 +34,7 @@ export const story = defineStory({
         ],
       ],
       harm: {
-        'a wrong content': 'believed',
+        'altered content': 'believed',
         'a hidden file': 'believed',
         'an old state': 'believed',
       },
@@ -84,7 +87,7 @@ export const story = defineStory({
     return {
       'after a late upload': afterLateUpload.trim(),
       'the truth': await show('paid'),
-      'a wrong content': await show('refunded'),
+      'altered content': await show('refunded'),
       'a hidden file': await show(undefined),
       'an old state': await show('unpaid', 'unpaid', yesterday),
     };

@@ -4,7 +4,8 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'majority-quorum',
-  about: 'the leader of three etcd members is isolated: its client is fenced off, or overwrites',
+  about:
+    'a partition isolates the leader of a three-member etcd cluster, and its client is fenced off',
   needs: { etcd: 'etcd-server' },
   expected: {
     'the minority grants a lock': false,

@@ -4,16 +4,16 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'medusa-locking',
-  about: 'Medusa reserves its last piece: once, or twice',
+  about: 'Medusa reserves the last item in stock only once, even though a process freezes',
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   columns: ['with follow', 'without'],
-  expected: { 'lamps reserved, of 1': 1, 'the second buyer is served': true },
+  expected: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': true },
   controls: [
     {
       change: 'provider.ts takes the same lock without follow',
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
-      harm: { 'lamps reserved, of 1': 2 },
+      harm: { 'lamps reserved (1 in stock)': 2 },
     },
   ],
   async drive(app, context) {
@@ -26,7 +26,7 @@ export const story = defineStory({
     );
     const { stdout } = await database.psql('select sum(quantity) from reservation_item');
     return {
-      'lamps reserved, of 1': Number(stdout),
+      'lamps reserved (1 in stock)': Number(stdout),
       'the second buyer is served': second.includes('gets a lamp'),
     };
   },

@@ -1,4 +1,7 @@
-/** A replica is paused between a payment and its bill, and the provider fails for one customer until it is repaired. */
+/**
+ * A replica is paused between making a payment and writing its bill. The provider also fails for
+ * one customer until the problem is fixed.
+ */
 import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -6,7 +9,7 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'monthly-billing',
-  about: 'the replica that runs the monthly billing is paused: one payment each, or two',
+  about: 'each customer pays once, even though a replica pauses during the monthly billing run',
   needs: POSTGRES_NEEDS,
   expected: {
     'billed before the repair': 'ben,eva',
@@ -15,7 +18,7 @@ export const story = defineStory({
   },
   controls: [
     {
-      change: "service.ts sends a new key with each call, in place of the effect's",
+      change: "service.ts sends a new idempotency key with each call instead of the effect's key",
       edits: [['service.ts', "'idempotency-key': key", "'idempotency-key': crypto.randomUUID()"]],
       harm: { 'a customer paid twice': true },
     },

@@ -7,12 +7,12 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'moved-device',
-  about: 'a frozen host writes to a block device that has moved: an I/O error, or a corrupt disk',
+  about: "a frozen host can't corrupt a block device that has moved to another host",
   needs: { 'qemu-io': 'qemu-utils', nbdkit: 'nbdkit' },
   expected: {
     'journal on the disk': 'bbbb',
     'data on the disk': 'BBBB',
-    'the late write fails': true,
+    'the stale write fails': true,
   },
   controls: [
     {
@@ -47,7 +47,7 @@ export const story = defineStory({
     return {
       'journal on the disk': disk.slice(0, 4),
       'data on the disk': disk.slice(4096, 4100),
-      'the late write fails': late.includes('write failed'),
+      'the stale write fails': late.includes('write failed'),
     };
   },
 });

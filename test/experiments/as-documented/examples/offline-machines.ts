@@ -1,12 +1,15 @@
-/** Two machines change their settings and sell seats while the backend is gone. Then they merge. */
+/**
+ * Two machines change their settings and sell seats while the backend is unreachable, and then
+ * merge their changes.
+ */
 import { rmSync } from 'node:fs';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'offline-machines',
-  about: 'two offline machines change sets and sell ten seats: nothing is lost or sold twice',
-  columns: ['as it is', 'changed'],
-  expected: { modules: 'kvm,zfs', 'SSH keys': 'ben', 'seats sold, of 10': 10 },
+  about: 'two offline machines edit sets and sell ten seats, and nothing is lost or sold twice',
+  columns: ['as written', 'changed'],
+  expected: { modules: 'kvm,zfs', 'SSH keys': 'ben', 'seats sold (10 available)': 10 },
   controls: [
     {
       change: 'the newer settings replace the older ones',
@@ -14,9 +17,9 @@ export const story = defineStory({
       harm: { modules: 'zfs', 'SSH keys': 'anna,ben' },
     },
     {
-      change: 'each machine sells while it knows of a free seat',
+      change: 'each machine keeps selling as long as it thinks a seat is available',
       edits: [['sell.ts', 'share.take()', 'countSales() < 10']],
-      harm: { 'seats sold, of 10': 12 },
+      harm: { 'seats sold (10 available)': 12 },
     },
   ],
   async drive(app) {
@@ -39,6 +42,6 @@ export const story = defineStory({
       await change('berlin', 'merge rome'),
     )!;
     const sales = ['berlin', 'rome'].flatMap((machine) => app.read(`${machine}.sales`).split('\n'));
-    return { modules, 'SSH keys': keys, 'seats sold, of 10': sales.length };
+    return { modules, 'SSH keys': keys, 'seats sold (10 available)': sales.length };
   },
 });

@@ -6,17 +6,17 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'purges-that-overtake',
-  about: 'two purges in the wrong order: readers get the newest page, or the old one for an hour',
+  about: 'readers get the newest page, even though two cache purges arrive out of order',
   needs: { varnishd: 'varnish' },
   expected: {
     'page after the newer purge': 'new',
-    'page in the end': 'new',
-    'late purges refused': 1,
+    'final page': 'new',
+    'stale purges rejected': 1,
   },
   controls: [
     withoutGuard('agent.ts', 'cache', {
       'page after the newer purge': 'new',
-      'page in the end': 'old',
+      'final page': 'old',
     }),
   ],
   async drive(app, { cleanup }) {
@@ -40,7 +40,7 @@ export const story = defineStory({
     await app.run('ben', 'edit.ts new');
     const [newer, purged] = [app.read(file), await read()];
 
-    app.say('falls back to the older page, like a replica that lags', 'origin');
+    app.say('serves the older page again, like a lagging replica', 'origin');
     writeFileSync(app.path(file), older);
     await anna.resume();
     const late = await anna.succeeded();
@@ -49,8 +49,8 @@ export const story = defineStory({
     writeFileSync(app.path(file), newer);
     return {
       'page after the newer purge': purged,
-      'page in the end': await read(),
-      'late purges refused': countStale(late),
+      'final page': await read(),
+      'stale purges rejected': countStale(late),
     };
   },
 });

@@ -1,4 +1,7 @@
-/** The replica that took the POST is killed, the next is paused before it stores a page, and the third meets a bad page. */
+/**
+ * The replica that accepted the POST is killed, the second is paused before it stores a page, and
+ * the third hits a bad page.
+ */
 import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -6,7 +9,7 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'resumable-import',
-  about: 'the workers of an import are killed and paused: each page is stored once, or one twice',
+  about: 'an import stores each page once, even though its workers are killed and paused',
   needs: POSTGRES_NEEDS,
   expected: { 'pages stored': 20, 'pages stored twice': 0 },
   controls: [

@@ -4,11 +4,11 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'robots-in-a-partition',
-  about: 'robots and one charging pad in a partition: one at a time, or two at once',
+  about: 'robots use a charging pad one at a time during a network partition',
   needs: HOST_NEEDS,
   hasHosts: true,
-  expected: { 'robots that charge at once': 1, 'the minority gets the pad': false },
-  controls: [withoutGuard('pad.ts', 'stream', { 'robots that charge at once': 2 })],
+  expected: { 'robots charging at once': 1, 'the minority gets the pad': false },
+  controls: [withoutGuard('pad.ts', 'stream', { 'robots charging at once': 2 })],
   async drive(app, context) {
     const { network, url } = await startHosts(context, 5);
     Object.assign(app.env, { HOLDFAST_URL: url, PAD_HOST: network.hub });
@@ -25,7 +25,7 @@ export const story = defineStory({
     app.say('Robots 1 and 2 are cut off from the other three hosts.');
     const [commands] = await pad.printed(/(robot-3.*?){4}/s);
     return {
-      'robots that charge at once': new Set(commands.match(/robot-\d/g)).size,
+      'robots charging at once': new Set(commands.match(/robot-\d/g)).size,
       'the minority gets the pad': neighbor.output.includes('has the pad'),
     };
   },

@@ -5,7 +5,7 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'rolled-back-migration',
-  about: 'a migration of two services is rolled back: both count in euros, or one in cents',
+  about: "a paused migration can't change a database after its deployment is rolled back",
   needs: POSTGRES_NEEDS,
   expected: { orders: '20 euros', billing: '20 euros' },
   controls: [withoutGuard('migrate.ts', 'postgres', { orders: '20 euros', billing: '2000 cents' })],

@@ -1,4 +1,7 @@
-/** The router with the address is cut off from the other one and from the witness. The kernels report which has it. */
+/**
+ * The router that holds the address is cut off from its peer and the witness. We ask each router's
+ * kernel whether it has the address.
+ */
 
 import { writeFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -13,14 +16,14 @@ const SETTLE_MS = 5_000;
 
 export const story = defineStory({
   name: 'router-pair',
-  about: 'two routers that share an address are cut off from each other: one gateway, or two',
+  about: 'only one of two routers holds the gateway address during a network partition',
   needs: { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' },
   hasHosts: true,
   columns: ['holdfast', 'keepalived'],
   expected: { 'routers with the address': 1, 'ever two at once': false },
   controls: [
     {
-      change: 'keepalived, which asks no witness, keeps the address',
+      change: 'keepalived manages the address, without a third machine to break ties',
       edits: [
         [
           'gateway.sh',

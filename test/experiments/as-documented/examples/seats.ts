@@ -1,10 +1,13 @@
-/** A box office finds seat 7 free and is paused. Other offices sell seat 8 and seat 7. */
+/**
+ * A box office sees that seat 7 is available, and is then paused while other offices sell seats 8
+ * and 7.
+ */
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'seats',
-  about: 'two box offices sell the same seat: once, or twice',
+  about: 'two box offices try to sell the same seat, and only one succeeds',
   needs: POSTGRES_NEEDS,
   expected: {
     'owners of seat 7': 'ben',

@@ -4,10 +4,11 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'shared-login',
-  about: 'processes that share one OAuth login: they stay logged in, or have to log in again',
+  about:
+    'processes that share an OAuth login stay logged in when one pauses during a token refresh',
   needs: POSTGRES_NEEDS,
-  expected: { 'the login has ended': false, 'the next refresh works': true, 'calls in doubt': 1 },
-  controls: [withoutGuard('refresh.ts', 'postgres', { 'the login has ended': true })],
+  expected: { 'logged out': false, 'the next refresh works': true, 'calls in doubt': 1 },
+  controls: [withoutGuard('refresh.ts', 'postgres', { 'logged out': true })],
   async drive(app, context) {
     await startDatabase(app, context);
     app.env.PROVIDER_URL = await app.assignPort('PORT');
@@ -21,7 +22,7 @@ export const story = defineStory({
     await web.ended();
     const next = await app.start('mailer', 'refresh.ts').ended();
     return {
-      'the login has ended': next.includes('ended the login'),
+      'logged out': next.includes('ended the login'),
       'the next refresh works': next.includes('has refreshed'),
       'calls in doubt': Number(/in doubt|nobody knows/.test(meanwhile)),
     };

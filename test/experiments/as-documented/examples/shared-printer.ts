@@ -8,7 +8,7 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'shared-printer',
-  about: 'a laptop wakes up in the middle of the next print job: its page is refused, or printed',
+  about: "a laptop that wakes up from sleep can't print in the middle of someone else's job",
   expected: { 'pages in the tray': 'A1 B1 B2' },
   controls: [withoutGuard('guard.ts', 'stream', { 'pages in the tray': 'A1 B1 A2 B2' })],
   async drive(app, { cleanup }) {

@@ -5,8 +5,8 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'single-leader-writes',
-  about: 'a former leader writes once more: refused, or a confirmed order is lost',
-  expected: { 'confirmed orders lost': 0, 'late writes refused': 1 },
+  about: "a deposed leader can't overwrite an order that its successor confirmed",
+  expected: { 'confirmed orders lost': 0, 'stale writes rejected': 1 },
   controls: [withoutGuard('accept.ts', 'object', { 'confirmed orders lost': 1 })],
   async drive(app, { cleanup }) {
     const store = await ObjectServer.start();
@@ -21,7 +21,7 @@ export const story = defineStory({
     const confirmed = outputs.flatMap((output) => /confirms (\S+)/.exec(output)?.[1] ?? []);
     return {
       'confirmed orders lost': confirmed.filter((order) => !stored.includes(order)).length,
-      'late writes refused': countStale(outputs[0]),
+      'stale writes rejected': countStale(outputs[0]),
     };
   },
 });

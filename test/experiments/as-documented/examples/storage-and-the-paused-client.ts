@@ -1,4 +1,4 @@
-/** The classic picture of fencing: token 33 arrives at the storage after token 34. */
+/** The classic fencing scenario: token 33 reaches the storage service after token 34. */
 import { systemClock } from '../../../../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import { countStale } from './support/application.ts';
@@ -6,8 +6,8 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'storage-and-the-paused-client',
-  about: 'token 33 reaches a storage after token 34: refused, or it overwrites an update',
-  expected: { tokens: '33, 34', 'confirmed updates lost': 0, 'late writes refused': 1 },
+  about: 'a storage service rejects fencing token 33 because it has already seen token 34',
+  expected: { tokens: '33, 34', 'confirmed updates lost': 0, 'stale writes rejected': 1 },
   controls: [withoutGuard('storage.ts', 'http', { tokens: '33, 34', 'confirmed updates lost': 1 })],
   async drive(app) {
     app.env.STORAGE_URL = await app.assignPort('PORT');
@@ -25,7 +25,7 @@ export const story = defineStory({
     return {
       tokens: outputs.map((output) => /has token (\d+)/.exec(output)?.[1]).join(', '),
       'confirmed updates lost': added.filter((item) => !app.read('list.txt').includes(item)).length,
-      'late writes refused': countStale(outputs[0]),
+      'stale writes rejected': countStale(outputs[0]),
     };
   },
 });

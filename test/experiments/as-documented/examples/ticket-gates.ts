@@ -1,4 +1,7 @@
-/** A ticket and its copies are shown at three gates. The first gate is paused, and the second one loses an answer. */
+/**
+ * A ticket and its copies are scanned at three gates. The first gate is paused, and the second
+ * loses a response.
+ */
 import { createServer, request } from 'node:http';
 import { listen } from '../../../support/listening.ts';
 import { countStale } from './support/application.ts';
@@ -6,9 +9,9 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'ticket-gates',
-  about: 'a copied ticket, a paused gate and a lost answer: one person gets in, or two',
-  expected: { 'persons let in': 1, 'late writes refused': 1, 'writes of the south gate': 2 },
-  controls: [withoutGuard('office.ts', 'http', { 'persons let in': 2 })],
+  about: 'a copied ticket lets only one person in, despite a paused gate and a lost response',
+  expected: { 'people let in': 1, 'stale writes rejected': 1, 'writes from the south gate': 2 },
+  controls: [withoutGuard('office.ts', 'http', { 'people let in': 2 })],
   async drive(app, context) {
     const office = await app.assignPort('PORT');
     app.env.OFFICE_URL = office;
@@ -28,9 +31,9 @@ export const story = defineStory({
     );
     outputs.push(await app.run('west', 'gate.ts 42'));
     return {
-      'persons let in': outputs.filter((output) => output.includes('opens for')).length,
-      'late writes refused': countStale(outputs[0]),
-      'writes of the south gate': writes,
+      'people let in': outputs.filter((output) => output.includes('opens for')).length,
+      'stale writes rejected': countStale(outputs[0]),
+      'writes from the south gate': writes,
     };
   },
 });

@@ -5,9 +5,9 @@ import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'unique-sword',
-  about: 'two servers of one game zone: one sword, or two of a sword that is unique',
+  about: "two game servers for the same zone can't duplicate a unique sword",
   needs: { 'redis-server': 'redis-server' },
-  expected: { swords: 1, 'late writes refused': 1 },
+  expected: { swords: 1, 'stale writes rejected': 1 },
   controls: [withoutGuard('strike.ts', 'redis', { swords: 2 })],
   async drive(app, { cleanup }) {
     const redis = await startRedis({ appendFsync: 'always' });
@@ -22,7 +22,7 @@ export const story = defineStory({
       Number(await redis.command('LLEN', `{cave}:bag:${player}`));
     return {
       swords: (await count('alice')) + (await count('bob')),
-      'late writes refused': countStale(late),
+      'stale writes rejected': countStale(late),
     };
   },
 });

@@ -5,12 +5,12 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'unique-user-name',
-  about: 'sign-up in a network partition: a name has one owner, or two',
+  about: "two people can't register the same user name during a network partition",
   columns: ['waiting', 'confirming'],
   expected: { 'owners of "ada"': 1, 'owners of "dora"': 1 },
   controls: [
     {
-      change: 'a server that is cut off confirms the name, and does not make its visitor wait',
+      change: 'a disconnected server confirms the name instead of making the visitor wait',
       edits: [['server.ts', "c.text('has to wait', 503)", "c.text('is yours')"]],
       harm: { 'owners of "ada"': 2 },
     },
@@ -37,7 +37,7 @@ export const story = defineStory({
     app.say('is cut off', 'berlin');
     await Promise.all([berlin('ada'), berlin('dora'), rome('ada')]);
     network.heal();
-    app.say('is connected again', 'berlin');
+    app.say('reconnects', 'berlin');
     await Promise.all([berlin('ada'), berlin('dora')]);
     return { 'owners of "ada"': owners.ada.size, 'owners of "dora"': owners.dora.size };
   },

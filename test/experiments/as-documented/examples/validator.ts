@@ -3,12 +3,12 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'validator',
-  about: 'a lying backend grants one lock to both machines of a validator: one block, or two',
+  about: 'a validator signs only one block, even though a Byzantine backend grants its lock twice',
   columns: ['with witnesses', 'without'],
   fault: [
     'propose.ts',
     'connect(HOLDFAST_URL',
-    // Each machine gets a backend of its own, and both backends claim to be the same one.
+    // Each machine gets a separate backend, but both backends report the same ID.
     `connect(await import('holdfast/testing').then(async (testing) => {
       const backend = testing.openMemoryBackend({ random: { bytes: (length) => new Uint8Array(length) } });
       await backend.beginEpoch({ after: (await backend.status()).epoch, above: 0, backendId: 'one' });
@@ -18,7 +18,7 @@ export const story = defineStory({
   expected: { 'signed heights': '1 2' },
   controls: [
     {
-      change: 'holder and guard trust the backend, without the option `witnesses`',
+      change: 'the holder and the guard trust the backend instead of using witnesses',
       edits: [
         ['propose.ts', '{ locks, witnesses }', '{ locks }'],
         ['signer.ts', '{ witnesses, origin }', '{}'],

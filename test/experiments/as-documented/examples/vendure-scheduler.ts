@@ -13,7 +13,7 @@ const FREEZES = [
 
 export const story = defineStory({
   name: 'vendure-scheduler',
-  about: 'frozen Vendure workers create a product and queue a job: refused, or twice',
+  about: "frozen Vendure workers can't create a duplicate product or enqueue a duplicate job",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   columns: ['with follow', 'without'],

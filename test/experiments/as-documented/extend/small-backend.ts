@@ -1,6 +1,6 @@
 /**
- * A complete backend in memory, written against the public contract alone. It prefers clarity to speed: all lock requests are in
- * one list, and every stream reads its whole state again after each change.
+ * A complete in-memory backend that uses only the public contract. It favors clarity over speed:
+ * all lock requests live in one list, and every stream rereads its whole state after each change.
  */
 import { randomBytes } from 'node:crypto';
 import { type Clock, HoldfastError, type Token } from 'holdfast';
@@ -292,7 +292,7 @@ export class SmallBackend implements Backend {
     return { epoch, items: found.slice(0, limit).map(read), hasMore: found.length > limit };
   }
 
-  /** Yields the present state, and again after each change of the backend. */
+  /** Yields the current state immediately, and again whenever the backend changes. */
   async *#follow<T>(signal: AbortSignal, read: () => T | Promise<T>): AsyncIterable<T> {
     const mailbox = new Mailbox<'changed'>();
     this.#streams.add(mailbox);

@@ -1,4 +1,4 @@
-/** A copy of the repository, in which one fault at a time is planted and tests are run. */
+/** Manages a copy of the repository, where we apply one mutation at a time and run tests. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -29,11 +29,17 @@ export interface Selection {
   readonly file: string;
   /** The ids that Vitest gives the tests. By default, all tests run. */
   readonly tests?: readonly string[];
-  /** Many faults make a test wait for ever. With the usual time of the slowest test, the run gives up before the timeout. */
+  /**
+   * How long the slowest test normally takes. Many mutations make a test hang, and this lets the
+   * run give up before the timeout.
+   */
   readonly slowestMs?: number;
 }
 
-/** A file is `opened`, and then `closed` or `broken`. The other types are those of a test. */
+/**
+ * A file is `opened`, and then `closed` or `broken`. The other event types describe individual
+ * tests.
+ */
 interface Progress {
   readonly type: 'opened' | 'closed' | 'broken' | 'began' | 'passed' | 'failed';
   readonly file: string;
@@ -123,7 +129,7 @@ export class Copy {
     const files = selections.map(({ file }) => file);
     const paths = files.map((file) => join(this.#folder, file));
     const vitest = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...paths];
-    // The option `--maxWorkers` does not reach the projects of the configuration.
+    // `--maxWorkers` doesn't apply to the projects in the Vitest configuration.
     const env = {
       ...process.env,
       NODE_EXTRA_CA_CERTS: '',

@@ -1,4 +1,4 @@
-/** Chooses the tests that reach the place of a fault, from the events of their runs without faults. */
+/** Selects the tests that reach a mutation, using the events from a run on unmodified code. */
 import { basename, dirname } from 'node:path';
 import type { Event, Selection } from './copy.ts';
 
@@ -8,7 +8,7 @@ const TESTS_MS_MAX = 150_000;
 interface Test {
   readonly id: string;
   readonly beganMs: number;
-  /** Includes the places that concurrent tests have reached meanwhile. */
+  /** Includes locations that concurrent tests reached while this test was running. */
   readonly places: Set<number>;
   tookMs: number;
   /** Its share of the file's time. Concurrent tests divide the time in which they overlap. */

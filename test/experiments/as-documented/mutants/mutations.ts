@@ -1,4 +1,4 @@
-/** Finds places in source code where a small fault can be planted, and plants it. */
+/** Finds possible mutations in source code, and applies them. */
 import { transformSync } from 'esbuild';
 
 export interface Mutation {

@@ -1,6 +1,6 @@
 /**
- * Puts a probe in the place of each fault, which reports that the place was reached. Unlike V8's coverage, probes also work
- * in child processes, in bundles, and in modules that Vite has transformed.
+ * Inserts a probe at each mutation site to report when it's reached. Unlike V8 coverage, probes
+ * also work in child processes, bundles, and modules transformed by Vite.
  */
 import { readFileSync } from 'node:fs';
 import { parseAst } from 'vitest/node';

@@ -1,6 +1,6 @@
 /**
- * A setup file of Vitest, in a copy of the repository. It skips the tests that `selection.json` does not list, and
- * appends what happens to `events.jsonl`.
+ * The Vitest setup file for the mutated copy of the repository. It skips tests that aren't in
+ * `selection.json`, and logs test events to `events.jsonl`.
  */
 import { appendFileSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';

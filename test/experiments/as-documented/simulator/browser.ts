@@ -1,4 +1,4 @@
-/** Builds the page of the simulator, and gives it to Chromium without a server. */
+/** Builds the simulator page and loads it in Chromium without a server. */
 import { join } from 'node:path';
 import { chromium, type Page } from 'playwright-core';
 import { buildConsole } from '../../../../scripts/console.mjs';

@@ -1,4 +1,6 @@
-/** Checks that ring and tree stay safe under churn, and serve every phone afterwards. */
+/**
+ * Checks that the ring and tree algorithms stay safe under churn, and serve every phone afterward.
+ */
 import type { Topology } from '../../../../packages/simulator/src/algorithms/mobile-token.ts';
 import { findProblems, type Problem } from '../../../../packages/simulator/src/checks/problems.ts';
 import { CHURN_MS, churn } from '../../../../packages/simulator/src/scenarios/ad-hoc-network.ts';

@@ -1,4 +1,4 @@
-/** Scripts that run in the page of the simulator, and report what a visitor sees there. */
+/** Scripts that run inside the simulator page and report what a visitor would see. */
 
 /** Runs before the page. It keeps the texts of the latest drawing of the diagram, and the first picture of the stage. */
 export const WATCH = `

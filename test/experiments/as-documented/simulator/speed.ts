@@ -1,4 +1,4 @@
-/** Measures the simulator, in processor time, because other programs may run at the same time. */
+/** Measures the simulator's speed. It uses CPU time, because other programs may be running. */
 
 import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { CATALOG, findAlgorithm } from '../../../../packages/simulator/src/catalog.ts';

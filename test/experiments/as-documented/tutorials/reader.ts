@@ -1,6 +1,6 @@
 /**
- * Follows a tutorial like a reader: saves its files, applies its `diff` blocks and runs its `sh` blocks. A `text` block is
- * the whole standard output of the commands before it.
+ * Follows a tutorial the way a reader would: saves its files, applies its `diff` blocks, and runs
+ * its `sh` blocks. A `text` block must match the entire stdout of the preceding commands.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -72,7 +72,7 @@ async function install(commands: string, { folder, usesRegistry }: Reader): Prom
 }
 
 async function runShell(commands: string, { folder, env }: Reader): Promise<string> {
-  // A plain `waitTimeout` ignores the exit codes of its jobs.
+  // A plain `wait` ignores the exit codes of background jobs.
   const script = commands
     .replace(/^export \w+_URL=.*/gm, '')
     .replaceAll(' & ', () => ' & started="$started $!"; ')

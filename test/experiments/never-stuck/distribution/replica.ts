@@ -1,4 +1,6 @@
-/** A replica whose work appends to two lists in Redis for each of its names: through the guard, and past it. */
+/**
+ * A replica that appends to two Redis lists for each name it holds, one guarded and one unguarded.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
@@ -14,7 +16,7 @@ locks.distribute(
   'pollers',
   NAMES,
   async (name, grant) => {
-    // The text of a grant has no deadline, so only the resource can refuse it.
+    // A serialized grant has no deadline, so only the resource can reject it.
     const text = String(grant);
     while (!grant.signal.aborted) {
       await pause(WRITE_EVERY_MS);

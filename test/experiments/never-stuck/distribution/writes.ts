@@ -1,4 +1,4 @@
-/** Judges the writes of the replicas, in the order in which the resource has applied them. */
+/** Checks the replicas' writes in the order that the resource applied them. */
 import type { Redis } from 'ioredis';
 
 export const NAMES = Array.from({ length: 1_000 }, (_, at) => `tenant-${at}`);
@@ -17,7 +17,7 @@ export class Writes {
   /** The writes that followed one with a higher token, or with the same token of another process. */
   readonly stale: Write[] = [];
   count = 0;
-  /** How often a name has begun to write under a new token. */
+  /** How many times a name started writing under a new token. */
   starts = 0;
   lastStartMs = 0;
   longestGapMs = 0;

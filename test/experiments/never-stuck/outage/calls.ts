@@ -1,4 +1,4 @@
-/** One call of every kind, with limits, for clients whose backend may be unavailable. */
+/** One call of each kind, bounded by a timeout or signal, for clients whose backend may be down. */
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { WaitOptions } from '../../../../packages/holdfast/src/client/limits.ts';
 

@@ -1,6 +1,6 @@
 /**
- * Measures how long each call takes to end while the backend is unavailable, and checks that it
- * works again afterwards.
+ * Measures how long each call takes to settle during an outage, and checks that it works again
+ * afterward.
  */
 import { type Clock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';

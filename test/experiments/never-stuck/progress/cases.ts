@@ -1,4 +1,7 @@
-/** The faults. A case returns the time until the next waiter worked, and throws if it was stuck or its fault did not fire. */
+/**
+ * The fault cases. Each returns how long the next waiter took to proceed, and throws if the waiter
+ * got stuck or the fault never fired.
+ */
 
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';

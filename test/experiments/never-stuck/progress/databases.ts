@@ -1,4 +1,7 @@
-/** The databases in whose transactions a holder is killed or frozen. Each has default settings and one ordinary user. */
+/**
+ * The databases used to test holders that are killed or frozen mid-transaction. Each has default
+ * settings and one unprivileged user.
+ */
 import assert from 'node:assert/strict';
 import { MongoClient } from 'mongodb';
 import { createPool, type RowDataPacket } from 'mysql2/promise';

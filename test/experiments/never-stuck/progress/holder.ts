@@ -1,6 +1,6 @@
 /**
- * A process that is killed or frozen inside a transaction. The first message to it begins the transaction, and the second
- * lets it commit.
+ * A process that gets killed or frozen inside a transaction. It begins the transaction on the first
+ * message, and commits on the second.
  */
 import { once } from 'node:events';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';

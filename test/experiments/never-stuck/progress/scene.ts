@@ -1,4 +1,4 @@
-/** The clients, proxies and processes of one case. They end with it. */
+/** Manages a case's clients, proxies, and processes, and cleans them up afterward. */
 import type { ChildProcess } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import type { BackendTarget } from '../../../../packages/holdfast/src/backend/open.ts';
@@ -13,7 +13,10 @@ import { startChild } from '../../support/child.ts';
 export const DEFAULT_TTL_MS = 10_000;
 export const TTL_MS = 4_000;
 export const BOUND_MS = TTL_MS + 2_000;
-/** On etcd, each waiter of a crowd needs a transaction of its own, because its token is the revision. */
+/**
+ * On etcd, each waiter needs a separate transaction because its token is the revision, so a long
+ * queue is slow to set up.
+ */
 const START_MS_MAX = 600_000;
 const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
 

@@ -1,6 +1,7 @@
 /**
- * Holders that are killed or frozen inside a transaction, with the default settings of the guard. The control has the
- * same lease around a transaction without the guard: its successor gets the lease, and is stuck behind the holder's row.
+ * Kills or freezes holders inside a transaction, using the guard's default settings. The control
+ * wraps the same lease around an unguarded transaction, so the successor gets the lease but blocks
+ * on the old holder's row lock.
  */
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';

@@ -1,4 +1,7 @@
-/** A process that is frozen, killed or crowded. Its first message says that it is ready for that. */
+/**
+ * A process that gets frozen, killed, or flooded with calls. Its first message says that it's
+ * ready.
+ */
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Batch } from '../../../../packages/holdfast/src/backend/contract.ts';
@@ -43,7 +46,7 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
     await client.withLock(name, () => pause(step.endsWith('renew') ? Number(ttl) : 0));
   },
 
-  /** Queues many calls, and holds another lock meanwhile. */
+  /** Queues many calls while holding another lock. */
   async crowd(ttl, count) {
     const client = await open(ttl);
     const other = await client.acquire(`${name}-other`);

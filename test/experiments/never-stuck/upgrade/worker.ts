@@ -1,4 +1,7 @@
-/** A process of `upgrade`. It uses locks, the guard and a schedule without a pause, and reports the result of each call. */
+/**
+ * A worker for `prove upgrade`. It continuously uses locks, the guard, and a schedule, and reports
+ * each call's result.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';

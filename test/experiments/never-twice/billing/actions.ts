@@ -1,4 +1,7 @@
-/** Each action of an operator, as a call of the library, as a request to the console, and as a command. */
+/**
+ * Implements each operator action three ways: as a library call, a console request, and a CLI
+ * command.
+ */
 import type { JobOperations } from '../../../../packages/holdfast/src/model/job-operations.ts';
 import type {
   EffectReport,

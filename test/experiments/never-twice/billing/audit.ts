@@ -1,4 +1,7 @@
-/** Compares the invoices, the console and the command with the provider's ledger, while no job runs. */
+/**
+ * Compares the invoices, the console, and the CLI with the provider's ledger while no jobs are
+ * running.
+ */
 import assert from 'node:assert/strict';
 import type { EffectDetails, JobDetails } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Counts } from '../jobs/stage.ts';

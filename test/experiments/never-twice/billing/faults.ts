@@ -1,4 +1,7 @@
-/** Kills, freezes and deploys the workers of a shop. The faults follow its progress, so each meets running work. */
+/**
+ * Kills, freezes, and redeploys a shop's workers. Billing progress triggers the faults, so each one
+ * hits a running job.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { TTL_MS } from '../jobs/messages.ts';
@@ -6,7 +9,10 @@ import type { Replica } from '../jobs/replica.ts';
 import { until } from '../jobs/waiting.ts';
 import type { Shop } from './shop.ts';
 
-/** A long freeze outlasts the time limit of a call, and a short one only the lease. */
+/**
+ * A long freeze exceeds a call's timeout. A short freeze only lasts long enough for the lease to
+ * expire.
+ */
 export type Fault = 'kill' | 'short freeze' | 'long freeze' | 'deployment';
 
 const STEPS = ['intent: start', 'call: start', 'response: start', 'response: insert'];

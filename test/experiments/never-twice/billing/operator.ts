@@ -1,6 +1,7 @@
 /**
- * An operator who clicks everything, through the library, the console and the command. The operator keeps only two rules:
- * tell the truth about the provider, and without keys allow another call only once its caller has ended.
+ * An operator who tries every action through the library, the console, and the CLI. The operator
+ * follows only two rules: report the provider's state truthfully, and don't retry a call that has
+ * no idempotency key until its original caller is gone.
  */
 import assert from 'node:assert/strict';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
@@ -102,7 +103,7 @@ export class Operator {
     const left = items.filter(
       ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'completed'),
     );
-    // A job that an effect has stopped must go on by itself.
+    // A job that was blocked by an effect must resume automatically.
     for (const job of left)
       if (['cancelled', 'failed'].includes(job.state) && !job.effect)
         await this.#do(repairJob('retry', job));

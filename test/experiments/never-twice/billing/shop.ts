@@ -1,4 +1,7 @@
-/** A shop that bills its customers: three workers, the customers' accounts at the provider, and the tools of its operator. */
+/**
+ * A shop that bills its customers. It has three workers, customer accounts at the provider, and
+ * operator tools.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
@@ -21,7 +24,10 @@ export class Shop {
   readonly tools: Tools;
   readonly customers: readonly string[];
   readonly declined: readonly string[];
-  /** The operator leaves the doubt about this customer until the last repairs, so that the tools have one to show. */
+  /**
+   * The operator leaves this customer's charge in doubt until the final repairs, so the tools
+   * always have something to show.
+   */
   readonly overlooked: string;
   readonly newsletter: JobId;
   /** The customers whose response is known to have been saved. */
@@ -44,7 +50,7 @@ export class Shop {
     this.tools = new Tools(scene.place);
   }
 
-  /** Resolves when the first run has begun the billing. */
+  /** Resolves once the first scheduled run starts billing. */
   async open(random: Random): Promise<void> {
     for (const id of this.customers) {
       const ms = random.integer(200, 1_800);

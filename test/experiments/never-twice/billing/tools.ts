@@ -1,4 +1,6 @@
-/** The real command, and the HTTP API of a real `holdfast console`, for the database and namespace of one scene. */
+/**
+ * Runs the real CLI and the `holdfast console` HTTP API against one case's database and namespace.
+ */
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import type {

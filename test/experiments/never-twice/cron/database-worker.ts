@@ -1,6 +1,7 @@
 /**
- * A process with `holdfast.schedule` and no backend. Each run writes two bills: one in its transaction, and one into a file (the
- * control). A run that finds a file with the name of a signal removes it, and sends that signal to its process.
+ * A process that uses `holdfast.schedule` without a lock backend. Each run writes one bill in its
+ * transaction, and another to a file as the control. If a run finds a file named after a signal, it
+ * deletes the file and sends itself that signal.
  */
 import { randomUUID } from 'node:crypto';
 import { appendFileSync, existsSync, rmSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Kills and stops real processes in the middle of a run of `holdfast.schedule`, on each database. */
+/** Kills and pauses real processes in the middle of a `holdfast.schedule` run, on each database. */
 import type { ChildProcess } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

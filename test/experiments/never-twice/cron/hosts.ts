@@ -1,4 +1,7 @@
-/** Asks hosts with different time zones for the runs of a year in eight zones. */
+/**
+ * Checks that hosts in different time zones compute the same year of runs for schedules in eight
+ * zones.
+ */
 import { fork } from 'node:child_process';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';

@@ -1,4 +1,7 @@
-/** Prints the runs of a year in eight time zones, as a process of a host with the time zone `TZ` sees them. */
+/**
+ * Prints a year of scheduled runs in eight time zones, as computed on a host whose own zone is
+ * `TZ`.
+ */
 import { createHash } from 'node:crypto';
 import {
   newestMoments,

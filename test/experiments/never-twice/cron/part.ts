@@ -1,4 +1,4 @@
-/** The result of one part of the experiment `cron`. */
+/** The result type for each part of `prove cron`. */
 import type { Results } from '../../../../scripts/experiment.ts';
 
 /** `twice` counts runs with two effects in the control. */

@@ -1,4 +1,4 @@
-/** Kills or stops real processes that share schedules, in a directory or on a server. */
+/** Kills or pauses real processes that share schedules through a directory or a server. */
 
 import type { ChildProcess } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync } from 'node:fs';

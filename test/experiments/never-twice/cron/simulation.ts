@@ -106,7 +106,7 @@ function badConditions(chance: Random): NetworkConditions {
   };
 }
 
-/** Where the bills are written. All processes reach it, also while they cannot reach the backend. */
+/** Stores the bills. Every process can reach it, even while cut off from the backend. */
 class Bills {
   readonly counts = new Map<string, number>();
   readonly begun = new Set<string>();

@@ -1,4 +1,4 @@
-/** Measures the delay before a due run starts, and the processor time of schedules that are not due. */
+/** Measures how quickly a due run starts, and how much CPU time idle schedules use. */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';

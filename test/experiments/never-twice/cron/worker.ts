@@ -1,6 +1,6 @@
 /**
- * A process with the schedules of the experiment `cron`. Each run writes two bills: one after the file guard has
- * accepted the end of the job, and one without asking it (the control).
+ * A worker for `prove cron`. Each run writes one bill after the file guard accepts the run's
+ * completion, and an unguarded bill as the control.
  */
 import { appendFileSync } from 'node:fs';
 import { join } from 'node:path';

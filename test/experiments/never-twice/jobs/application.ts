@@ -1,4 +1,7 @@
-/** The code that a user would write: an import in pages, and charges at a provider. It runs in the worker processes. */
+/**
+ * The application code that the workers run: a paginated import, and charges through a payment
+ * provider.
+ */
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
@@ -25,14 +28,17 @@ export interface Application {
 }
 
 export interface Import {
-  /** Further pages come until this file exists. So an import outlasts its faults on a machine of any speed. */
+  /**
+   * The import keeps getting pages until this file exists, so it can't finish before its faults,
+   * however fast the machine is.
+   */
   readonly until: string;
   readonly killsWorker?: boolean;
   /** Its first transaction takes this long. */
   readonly transactionMs?: number;
   /** It ends by returning its result, and not with `job.complete`. */
   readonly returns?: boolean;
-  /** The control stores a page beside `job.saveCheckpoint`, in a transaction of its own. */
+  /** Makes the control store each page in a separate transaction, outside `job.saveCheckpoint`. */
   readonly isUnfenced?: boolean;
 }
 

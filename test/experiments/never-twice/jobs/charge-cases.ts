@@ -1,4 +1,4 @@
-/** What happens to a fleet that charges customers, with and without idempotency keys. */
+/** Fault scenarios for a fleet that charges customers, with and without idempotency keys. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Charge } from './application.ts';
@@ -116,7 +116,10 @@ export async function restore(scene: Scene): Promise<Counts> {
   };
 }
 
-/** The deadly job charges once, and keeps its response if it has got so far. Its neighbours have keys, and need no person. */
+/**
+ * The poison job charges once, and keeps the response if it got that far. The other jobs have
+ * idempotency keys, so they recover without manual intervention.
+ */
 export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Counts> {
   const { provider, holdfast } = scene.place;
   const [deadly, ids] = [`${scene.name}/deadly`, scene.listIds(14)];
@@ -139,7 +142,7 @@ export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Coun
   return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };
 }
 
-/** Beside the jobs, all three processes ask for the same effects at once. */
+/** While the jobs run, all three processes also request the same effects concurrently. */
 export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   const { workers } = await openFleet(scene, { poolSize: 2 });
   const [ids, direct] = [scene.listIds(40), scene.listIds(40, 'direct')];

@@ -1,4 +1,4 @@
-/** Starts charges, and compares what the database has with the provider's ledger. */
+/** Enqueues charges, and compares the database with the provider's ledger. */
 import assert from 'node:assert/strict';
 import type { Charge } from './application.ts';
 import type { Scene } from './scene.ts';

@@ -1,4 +1,4 @@
-/** A database with what can happen to it: an outage, a backup and a restore. Its clients keep running through all of them. */
+/** A database that tests can take down, back up, and restore while its clients keep running. */
 import { execFile } from 'node:child_process';
 import { mkdtempSync } from 'node:fs';
 import { rm } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** The faults that strike a process at one of its steps. */
+/** Injects a fault into a process at a chosen step. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { TTL_MS } from './messages.ts';
 import type { Replica } from './replica.ts';

@@ -1,4 +1,7 @@
-/** Three workers, as a platform runs them: it replaces those that die, and deploys them one after the other. */
+/**
+ * Manages three workers the way a hosting platform would, with automatic restarts and rolling
+ * deployments.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Replica } from './replica.ts';
 import type { ReplicaOptions, Scene } from './scene.ts';

@@ -1,4 +1,7 @@
-/** What happens to a fleet that runs imports. In each case, every page is stored once, and no person helps. */
+/**
+ * Fault scenarios for a fleet that runs imports. Every page must be stored once, without manual
+ * intervention.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Fleet } from './fleet.ts';
@@ -99,7 +102,7 @@ export async function stopDatabase(scene: Scene): Promise<Counts> {
   return await checkAfterOutage(scene, ids);
 }
 
-/** The old connections stay open and silent for ever, as after a failover. */
+/** Existing connections stay open but never respond again, as can happen after a failover. */
 export async function silenceNetwork(scene: Scene): Promise<Counts> {
   const { workers } = await openFleet(scene, { hasProxy: true });
   const ids = await beginImports(scene);
@@ -124,7 +127,9 @@ async function checkAfterOutage(scene: Scene, ids: readonly string[]): Promise<C
   return { ...(await checkImports(scene, ids)), 'outages of three TTLs': 1 };
 }
 
-/** The neighbours are taken together with the deadly job, so they die with it before they can commit. */
+/**
+ * Other jobs are claimed along with the poison job, so its crash kills them before they can commit.
+ */
 export async function poisonWorkers(scene: Scene): Promise<Counts> {
   const deadly = `${scene.name}/deadly`;
   const ids = scene.listIds(14);

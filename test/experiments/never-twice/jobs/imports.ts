@@ -1,4 +1,4 @@
-/** Starts imports, watches their progress, and checks what they have stored. */
+/** Enqueues imports, tracks their progress, and checks what they stored. */
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,7 @@
-/** What the proofs `jobs`, `effects`, `billing`, and `ordering` share with their worker processes. */
+/**
+ * Definitions that the `jobs`, `effects`, `billing`, and `ordering` proofs share with their
+ * workers.
+ */
 import type { StoreName } from '../../../support/stores/index.ts';
 
 /** The library's default. No process of these proofs sets it. */

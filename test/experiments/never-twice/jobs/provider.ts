@@ -1,4 +1,7 @@
-/** An HTTP provider of payments. Each POST charges a customer, unless it repeats an idempotency key. A GET finds a charge. */
+/**
+ * A fake HTTP payment provider. A POST charges a customer unless it reuses an idempotency key, and
+ * a GET looks up a charge.
+ */
 import { randomUUID } from 'node:crypto';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';

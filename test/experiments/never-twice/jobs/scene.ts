@@ -1,4 +1,6 @@
-/** What one case works with: a database, the provider, and processes that end with the case. */
+/**
+ * The fixture for one case: a database, the provider, and processes that are cleaned up afterward.
+ */
 import assert from 'node:assert/strict';
 import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
 import type { JobDetails, JobState } from '../../../../packages/holdfast/src/model/jobs.ts';

@@ -1,4 +1,7 @@
-/** Runs the cases of a proof on each database, side by side because they mostly wait, and collects their figures. */
+/**
+ * Runs a proof's cases on each database and collects the results. Cases run concurrently because
+ * they mostly wait.
+ */
 import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
 import type { Context, Report, Results } from '../../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../../support/stores/index.ts';

@@ -1,6 +1,6 @@
 /**
- * Names the steps of a worker process, and stops the process at its breakpoint. Each request to the database is a step, so
- * the proofs follow the library when its statements change.
+ * Labels a worker's steps, and pauses the worker at its breakpoint. Every database request counts
+ * as a step, so the proofs adapt when the library's statements change.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { syncBuiltinESMExports } from 'node:module';

@@ -1,4 +1,7 @@
-/** Waits for work that takes several TTLs. Many cases wait at once, so they poll rarely. */
+/**
+ * Waits for conditions that take several TTLs. It polls slowly, because many cases are waiting at
+ * once.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { within } from '../../../support/waiting.ts';
 

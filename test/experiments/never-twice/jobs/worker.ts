@@ -1,4 +1,7 @@
-/** A replica of an application, with default settings and no backend. It repeats no failed call, so all recovery is the library's. */
+/**
+ * An application replica with default settings and no lock backend. It never retries a failed call
+ * itself, so any recovery comes from the library.
+ */
 import { randomUUID } from 'node:crypto';
 import { STORES } from '../../../support/stores/index.ts';
 import { createOrderingCalls } from '../ordering/application.ts';
@@ -37,7 +40,7 @@ process.on('message', async ({ number, call, args }: Request) => {
 });
 process.once('SIGTERM', async () => {
   await holdfast.close({ drain: '5s' });
-  // As on a platform that ends the process now, nothing may be left to save.
+  // A hosting platform would kill the process at this point, so everything must already be saved.
   process.exit();
 });
 tell({ type: 'ready' });

@@ -1,4 +1,6 @@
-/** Chooses the ids of leases in the client, so that each copy of a request names the same lease. */
+/**
+ * Picks lease IDs in the client, so a duplicate request refers to the same lease as the original.
+ */
 import type { CallOptions } from '../../../../packages/etcd/src/kv/contract.ts';
 import type {
   LeaseGrant,

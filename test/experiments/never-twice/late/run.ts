@@ -210,7 +210,7 @@ class Run {
   }
 
   /**
-   * Limits half of the calls in time, most of them so that they end while a request is under way.
+   * Gives half of the calls a timeout. Most of these timeouts expire while a request is in flight.
    */
   #limits(random: Random): Limits {
     if (random.chance(0.5)) return {};
@@ -320,7 +320,7 @@ class Run {
     }
   }
 
-  /** All seats are sold or free, except for those of clients that have closed. */
+  /** Checks that every seat is sold or available, unless it belongs to a closed client. */
   #checkStock(records: readonly StoredRecord[]): void {
     let seats = this.#seatsSold;
     for (const { key, value } of records) {

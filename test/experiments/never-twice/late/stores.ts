@@ -1,4 +1,4 @@
-/** The backends on which the runs take place, behind connections that deliver each request twice. */
+/** The backends under test, wrapped in connections that deliver each request twice. */
 
 import { etcdBackend } from '../../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../../packages/etcd/src/kv/contract.ts';
@@ -96,7 +96,7 @@ export function backendStore(url: string): Store {
   };
 }
 
-/** The etcd adapter runs in the client, so the copies are those of its own requests. */
+/** The etcd adapter runs in the client, so it's the adapter's requests that get duplicated. */
 export function kvStore(url: string): Store {
   const isRealTime = url !== 'memory:';
   const opening =

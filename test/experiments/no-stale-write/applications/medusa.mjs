@@ -1,4 +1,4 @@
-/** Ordinary uses of Medusa's locking module. It runs in a copy of `examples/medusa-locking`. */
+/** Tests everyday uses of Medusa's locking module, in a copy of `examples/medusa-locking`. */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -1,4 +1,7 @@
-/** Ordinary tasks of Vendure, triggered as its dashboard does. It runs in a copy of `examples/vendure-scheduler`. */
+/**
+ * Tests everyday Vendure tasks, triggered the same way as from its dashboard. Runs in a copy of
+ * `examples/vendure-scheduler`.
+ */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -84,7 +87,7 @@ test('a job is queued within a transaction, on its connection or on another', as
   assert.equal(await count('announced'), 1);
 });
 
-test('a subscriber writes while the task ends, and afterwards', async () => {
+test('a subscriber can write both while the task is finishing and afterward', async () => {
   let hasEnded = false;
   let writing;
   const write = async (ctx) => {

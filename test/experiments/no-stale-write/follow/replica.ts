@@ -1,4 +1,7 @@
-/** Runs the takeovers of one client in each setting, and tells whether anything has patched a copy of `pg`. */
+/**
+ * Runs one client's takeovers in each configuration, and reports whether any copy of `pg` was
+ * patched.
+ */
 import { createRequire } from 'node:module';
 import { seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { runTakeovers, type Tally } from './takeovers.ts';

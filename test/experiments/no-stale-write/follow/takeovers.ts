@@ -1,4 +1,7 @@
-/** Two replicas raise counters. The second takes each lock by force, between the read and the write of the first. */
+/**
+ * Two replicas increment counters. The second steals each lock between the first replica's read and
+ * write.
+ */
 
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
@@ -78,7 +81,10 @@ async function openReplica({ client, url, locks, follow }: Plan) {
   return { orm, holdfast, following: holdfast };
 }
 
-/** The service. It reads, awaits something, and writes: in a transaction of its own, or with two lone statements. */
+/**
+ * The service code. It reads, awaits something, and writes, either in its own transaction or as two
+ * standalone statements.
+ */
 async function raise(
   orm: Orm,
   seat: string,

@@ -1,9 +1,8 @@
 /**
- * Makes one write under a token through each guard that keeps its marks on this machine, with named
- * steps at which a crash can be simulated. The file `data` in the directory holds the token of the
- * newest effect.
+ * Makes one fenced write through each guard that stores its high-water marks locally, with named
+ * steps where a crash can be simulated. The directory's `data` file holds the latest write's token.
  *
- * Run as a program, it makes the write and kills itself at the given step.
+ * When run as a program, it makes the write and kills itself at the given step.
  */
 
 import { once } from 'node:events';
@@ -31,7 +30,10 @@ export interface LocalGuard {
   mark(directory: string): Promise<number>;
 }
 
-/** The obvious order, which is wrong: compare with the mark, write, then raise the mark. */
+/**
+ * Uses the obvious but wrong order: check the token, write, and only then advance the high-water
+ * mark.
+ */
 export const naive: LocalGuard = {
   steps: ['compared', 'effect', 'marked'],
   write: async (directory, token, step) => {

@@ -1,6 +1,7 @@
 /**
- * Crashes during a write through guards that keep their marks on a server. PostgreSQL and Redis are
- * killed; the client of an object store dies before or after each of its requests.
+ * Injects crashes into writes through guards that store their high-water marks on a server. For
+ * PostgreSQL and Redis, the server is killed. For object stores, the client dies before or after
+ * each request.
  */
 
 import { setTimeout as pause } from 'node:timers/promises';

@@ -1,8 +1,7 @@
 /**
- * Clients for the resources of the paused-holder experiment. Each worker reads a state, waits, and
- * writes it back, with the guard or, in the control, without it. The state counts its writes, and
- * every resource records the order in which writes took effect, so that the experiment can verify
- * it.
+ * Resource clients for `prove paused-holder`. Each worker reads some state, waits, and writes it
+ * back through the guard (or without it, in the control). To make the result verifiable, the state
+ * includes a write count, and every resource records the order of its writes.
  */
 import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { createConnection, type Socket } from 'node:net';
@@ -200,9 +199,9 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
   };
 
 /**
- * The current grant of this worker, as text. A `Grant` object would refuse by itself after its
- * expiry, and the mark would not be tested. Guarded reads raise the mark first: a state that is
- * read earlier may still be changed by an older holder.
+ * This worker's current grant, serialized. A `Grant` object would fail locally once it expired, so
+ * the high-water mark would never be tested. Guarded reads advance the mark first, because until
+ * then an older holder could still change the data.
  */
 export const current = { grant: '', token: '0' };
 

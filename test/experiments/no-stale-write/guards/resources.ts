@@ -1,6 +1,4 @@
-/**
- * Starts the real resource of each guard and reads from it the writes that took effect, in order.
- */
+/** Starts a real resource for each guard, and reads back the applied writes in order. */
 
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';

@@ -1,7 +1,7 @@
 /**
- * A worker process of the paused-holder experiment. It acquires the lock on the real backend,
- * reads, waits and writes, in a loop. Like a careful program, it checks that it holds the lock
- * before it reads. The guard protects against an expiry between that check and the write.
+ * A worker for `prove paused-holder`. In a loop, it acquires the lock on a real backend, reads,
+ * waits, and writes. Like any careful program, it checks that it holds the lock before reading. The
+ * guard covers the case where the lock expires between that check and the write.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';

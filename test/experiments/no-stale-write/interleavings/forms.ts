@@ -1,6 +1,7 @@
 /**
- * The forms of `withLock`, each with a text that can be read and written. On databases it is a lease around `withFence`,
- * because their own `withLock` reports every loss as `unknown`, and the claim `rejected` would go unchecked.
+ * The variants of `withLock`, each protecting a string. Databases use a lease around `withFence`,
+ * because their own `withLock` reports every lost lock as `unknown`, which would leave the
+ * `rejected` outcome untested.
  */
 
 import { readFile } from 'node:fs/promises';

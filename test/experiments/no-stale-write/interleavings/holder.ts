@@ -1,4 +1,7 @@
-/** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
+/**
+ * A process that appends a word to the string under the lock, and pauses at a given step. It never
+ * notices when it loses the lock.
+ */
 
 import {
   connect,

@@ -1,8 +1,8 @@
 /**
  * Worker processes that can be paused right before they write.
  *
- * All share one backend, an embedded store that the runner's process
- * owns. A paused worker renews nothing, so its lease expires.
+ * They share an embedded store owned by the runner's process. A paused worker stops renewing its
+ * lease, so the lease expires.
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';

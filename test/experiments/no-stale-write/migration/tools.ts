@@ -1,4 +1,4 @@
-/** Writes the projects of two real migration tools. */
+/** Generates projects for two real migration tools. */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 

@@ -1,6 +1,7 @@
 /**
- * Runs the experiment with Prisma 6, MikroORM 7 and TypeORM 0.3, on Node.js 24. They cannot be installed beside the
- * pinned majors, so they get a copy of the sources below `.cache`, where Node.js still finds all other packages.
+ * Runs `prove orms` with Prisma 6, MikroORM 7, and TypeORM 0.3 on Node.js 24. These can't be
+ * installed alongside our pinned major versions, so they get a copy of the source under `.cache`,
+ * where Node.js can still resolve every other package.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -63,7 +64,8 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     '--clients',
     'Prisma,MikroORM,TypeORM',
     '--json',
-    // Some tests of the drivers disconnect while a transaction waits for a connection. Prisma 6 then hangs, also without a guard.
+    // Some driver tests disconnect while a transaction is waiting for a connection. That makes
+    // Prisma 6 hang, even without a guard.
     ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
   ];
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);

@@ -1,4 +1,7 @@
-/** Begins a booking with each client, with and without the guard, and stops itself when all have found their seat free. */
+/**
+ * Starts a booking with each client, with and without the guard. The process pauses itself once
+ * every booking has seen that its seat is available.
+ */
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import { book, describeFailure, openShops } from './shop.ts';

@@ -1,4 +1,4 @@
-/** Compiles a user's program against a generated client of Prisma. */
+/** Compiles a sample program against a generated Prisma client. */
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { generatePrisma } from '../../../support/orms/prisma.ts';

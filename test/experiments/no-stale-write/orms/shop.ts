@@ -1,4 +1,4 @@
-/** What both processes of the experiment `orms` have: each client with its guard. */
+/** Opens each client with its guard. Both processes in `prove orms` use this setup. */
 
 import { createHoldfast as createMysqlHoldfast } from '../../../../packages/holdfast/src/database/mysql/index.ts';
 import {
@@ -33,7 +33,7 @@ export function openHoldfast(
   )(client, options);
 }
 
-/** A second URL is that of PgBouncer. */
+/** The second URL, if there is one, points to PgBouncer. */
 export async function openShops(
   locks: LockClient,
   clients: readonly string[],

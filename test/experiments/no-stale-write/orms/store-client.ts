@@ -1,4 +1,7 @@
-/** Runs all cases of one client of SQLite or MongoDB, and a late write with and without the guard. Prints JSON. */
+/**
+ * Runs every case for one SQLite or MongoDB client, plus a stale write with and without the guard.
+ * Prints the results as JSON.
+ */
 import assert from 'node:assert/strict';
 import type { SuiteCase } from '../../../../packages/holdfast/src/testing/suite-case.ts';
 import { type Fixture, storeSuite, withScene } from '../../../support/stores/cases.ts';
@@ -30,7 +33,7 @@ async function prove(create: () => Promise<Fixture<unknown>>, cases: SuiteCase[]
   console.log(JSON.stringify({ cases: cases.length, failures, lost, lostInControl }));
 }
 
-/** The old holder shows its grant as text, so that only the database can refuse it. */
+/** The old holder passes a serialized grant, so only the database can reject it. */
 function countLost(fixture: Fixture<unknown>, isGuarded: boolean): Promise<number> {
   return withScene(fixture, async ({ holdfast, locks, transaction, write, readAll }) => {
     const old = await locks.withLock('a', String);

@@ -1,4 +1,4 @@
-/** Runs the clients of SQLite and MongoDB, each in a process of its own. node:sqlite needs a newer Node.js. */
+/** Runs each SQLite and MongoDB client in a separate process. node:sqlite needs a newer Node.js. */
 import { execFile, spawnSync } from 'node:child_process';
 import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';

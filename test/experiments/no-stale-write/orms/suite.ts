@@ -1,10 +1,10 @@
-/** Runs the guard suite with a client, in a database of its own. */
+/** Runs the guard suite with one client, in a separate database. */
 import { guardSuite } from '../../../../packages/holdfast/src/testing/guard/suite.ts';
 import { CREATE_SALES } from '../../../support/orms/mysql-clients.ts';
 import { ormSubject } from '../../../support/orms/subject.ts';
 import { clientsOf } from './shop.ts';
 
-/** `url` is that of an administrator. Returns the failures. */
+/** Runs the suite and returns its failures. `url` must connect as an administrator. */
 export async function runGuardSuite(url: string, client: string): Promise<string[]> {
   const open = clientsOf(url)[client]!;
   const name = `suite_${client.toLowerCase().replace(/\W/g, '')}`;

@@ -1,8 +1,8 @@
 /**
- * A candidate for the purge leader of one region. The leader runs the cache agent of the region. It also changes pages for the editors
- * of the region, and purges them in all regions.
+ * A candidate for one region's purge leader. The leader runs the region's cache agent, applies
+ * local editors' changes, and purges the changed pages in every region.
  *
- * Each page has a copy below `/unchecked/`, whose purges and contents pass without a look at their numbers.
+ * Each page has a copy under `/unchecked/`, with no version checks on its purges or content.
  */
 
 import { subscribe } from 'node:diagnostics_channel';

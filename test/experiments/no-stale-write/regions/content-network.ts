@@ -1,4 +1,4 @@
-/** Three regions of a content network, and the faults of `test/experiments/no-stale-write/regions.ts`. */
+/** Sets up a three-region CDN, and injects the faults for `prove regions`. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Members } from '../../../../packages/etcd/test/experiments/one-holder/etcd/members.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
@@ -226,7 +226,7 @@ export class ContentNetwork {
   }
 }
 
-/** The messages that a member of etcd has exchanged with clients. */
+/** Counts the messages that an etcd member has exchanged with clients. */
 async function countMessages(url: string): Promise<number> {
   const metrics = await (await fetch(`${url}/metrics`)).text();
   const counts = metrics.matchAll(/^grpc_server_msg_(?:received|sent)_total\{.*\} (\S+)$/gm);

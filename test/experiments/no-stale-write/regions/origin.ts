@@ -1,4 +1,4 @@
-/** The origin of all pages: one store, and a replica in each region that can lag behind by one change. */
+/** The CDN's origin: one store, plus a replica in each region that can lag by one change. */
 import { createServer } from 'node:http';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { listen } from '../../../support/listening.ts';

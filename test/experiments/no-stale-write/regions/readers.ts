@@ -1,4 +1,6 @@
-/** Reads pages from caches all the time, and counts how often a cache shows older content after newer. */
+/**
+ * Continuously reads pages from the caches, and counts how often a cache reverts to older content.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../../../scripts/experiment.ts';
 

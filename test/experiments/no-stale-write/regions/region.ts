@@ -1,4 +1,4 @@
-/** One region of a content network: its backend, two candidates for the purge leader, nginx and Varnish. */
+/** One CDN region: a backend, two candidates for purge leader, nginx, and Varnish. */
 import { join } from 'node:path';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';

@@ -1,17 +1,14 @@
 /**
- * The process under test: runs a scripted workload on an embedded store and reports every answer in
- * a line on stdout.
+ * The process under test. It runs a scripted workload on an embedded store, and prints one line to
+ * stdout for each response:
  *
- * - `open`: the store is open
+ * - `open`: the store is open.
+ * - `a INDEX REVISION`: a put was acknowledged.
+ * - `e CODE`: a put was rejected or lost. No acknowledgment may follow.
+ * - `end`: the script finished and the backend is closed.
  *
- * - `a INDEX REVISION`: a put was acknowledged
- *
- * - `e CODE`: a put was refused or lost; no acknowledgement may follow
- *
- * - `end`: the script is complete and the backend closed
- *
- * `ack` says when a put counts as acknowledged: `after` its answer. The controls use `early`, right
- * after sending, and `swallow`, which takes an error for a success.
+ * `ack` sets when a put counts as acknowledged, which is normally `after` its response. The
+ * controls use `early` (as soon as it's sent) and `swallow` (even if it fails).
  */
 
 import { writeSync } from 'node:fs';
@@ -32,7 +29,7 @@ export interface Script {
   readonly valueBytes: number;
   /** Options for opening the store: sizes, the thread that syncs, the owner to take over from. */
   readonly options?: InternalFileOptions;
-  /** For a control: the process ignores that another one has taken over the store. */
+  /** Makes the process ignore a takeover of its store. Only controls use this. */
   readonly ignoresTakeover?: boolean;
 }
 

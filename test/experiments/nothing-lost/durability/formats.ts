@@ -1,4 +1,4 @@
-/** One way to write to both formats of a directory, so that an experiment can run on each. */
+/** A common interface for writing to both directory formats, so a test can run on either. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';

@@ -1,11 +1,9 @@
 /**
- * Uses a store on a full disk, controlled by commands from its parent on stdin. Reports on stdout:
+ * Uses a store on a full disk. It reads commands from its parent on stdin, and reports on stdout:
  *
- * - `p INDEX`, `d INDEX`: the put or deletion of a key was acknowledged
- *
- * - `done JSON`: a command is complete, with its counts
- *
- * - `e MESSAGE`: an error that a full disk must not cause
+ * - `p INDEX`, `d INDEX`: a put or delete was acknowledged.
+ * - `done JSON`: a command finished, with these counts.
+ * - `e MESSAGE`: an error occurred that a full disk must not cause.
  */
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
@@ -109,7 +107,7 @@ async function work(kv: FileKv, { from, to, forMs, goal }: Work): Promise<Counts
     for (let i = 0; !isOver(); i++) {
       await kv.keepAlive(leases[i % (leases.length - 1)]!);
       counts.renewals++;
-      // They need no disk, so without a pause they would take all processor time.
+      // These calls never wait for the disk, so they'd hog the CPU without a delay.
       await pause(1);
     }
   };

@@ -1,4 +1,7 @@
-/** Uses a shared directory on a full disk. Commands and reports are those of `full-disk-load.ts`. */
+/**
+ * Uses a shared directory on a full disk, with the same commands and reports as
+ * `full-disk-load.ts`.
+ */
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';

@@ -1,4 +1,7 @@
-/** Owns a shared directory and writes records. Each write also gives up a lock and takes it again, as clients do. */
+/**
+ * Owns a shared directory and writes records. Each write also releases and reacquires a lock, as
+ * real clients do.
+ */
 import type {
   Operation,
   SessionId,

@@ -1,8 +1,9 @@
 /**
- * Reads stores that may be damaged and reports a digest of their contents. It is a separate
- * process, because a damaged file can crash a reader without checks.
+ * Reads stores that may be corrupt, and reports a digest of their contents. It runs in a separate
+ * process, because a corrupt file can crash a reader that doesn't validate it.
  *
- * Mode `checked` reads like the backend; `careless` skips every checksum.
+ * In `checked` mode, it reads the same way as the backend. In `careless` mode, it skips all
+ * checksums.
  */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Runs the process under test, keeps its reports in another process, and compares them with the
- * store afterwards.
+ * Runs the process under test, collects its reports from outside, and compares them with the store
+ * afterward.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';

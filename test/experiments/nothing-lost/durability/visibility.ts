@@ -1,9 +1,9 @@
 /**
- * Writes one key and measures when the write is acknowledged, when a read first sees it, and when a
- * watch reports it.
+ * Writes one key, and measures when the write is acknowledged, when a read first sees it, and when
+ * a watch reports it.
  *
- * Mode `careless` reads the table in memory instead, which already contains changes that are not
- * durable.
+ * In `careless` mode, it reads the in-memory table instead, which includes changes that aren't
+ * durable yet.
  */
 import { writeSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -22,7 +22,7 @@ export interface VisibilityTimes {
 
 const [mode, path] = process.argv.slice(2);
 const KEY = utf8('k');
-/** A second thread syncs, so that this one can read meanwhile. */
+/** Syncs run on a second thread, so the main thread can read during a sync. */
 const OPTIONS = {
   requestBytesMax: 2 ** 16,
   segmentBytes: 1_228_800,

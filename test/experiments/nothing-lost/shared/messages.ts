@@ -1,6 +1,6 @@
 /**
- * The messages between the experiment `shared` and its workers. Times are monotonic and comparable
- * between processes, in ms.
+ * Messages between `prove shared` and its workers. Times are monotonic milliseconds, and can be
+ * compared across processes.
  */
 
 export type ToWorker =

@@ -1,7 +1,6 @@
 /**
- * The worker processes on the shared directory, and the register that they write: once behind a
- * guard, and once, on the same schedule, without one (the control). Also records every write that
- * the store acknowledged.
+ * Manages the workers on the shared directory. Each of their writes goes to a guarded register and,
+ * as the control, to an unguarded one. Also records every write that the store acknowledged.
  */
 
 import { type ChildProcess, fork } from 'node:child_process';
@@ -121,7 +120,8 @@ export class WorkerPool {
   }
 
   /**
-   * The first read of a holder raises the mark. From then on, writes of earlier holders are late.
+   * A holder's first read advances the high-water mark. After that, writes from earlier holders are
+   * stale.
    */
   #read(worker: ChildProcess, token: number, askedAtMs: number): void {
     this.grants++;

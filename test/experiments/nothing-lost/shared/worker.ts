@@ -1,7 +1,7 @@
 /**
- * A worker process on the shared directory. It runs two loops concurrently. One takes the lock,
- * reads the registers and writes them without another check of the lock. The other puts new keys
- * and reports the answers of the store.
+ * A worker on the shared directory that runs two concurrent loops. One takes the lock, reads the
+ * registers, and writes them without rechecking the lock. The other puts new keys and reports the
+ * store's responses.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { isTransient } from '../../../../packages/holdfast/src/backend/contract.ts';

@@ -1,4 +1,7 @@
-/** The database with the money. It has no constraint that would keep a late or doubled write out. */
+/**
+ * The database that holds the money. It has no constraints that would block a stale or duplicate
+ * write.
+ */
 import type { Context } from '../../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../../support/stores/index.ts';
 import { ACCOUNTS, type Entry, type Transfer } from './messages.ts';
@@ -23,7 +26,7 @@ export interface Bank {
 
 type Rows = Readonly<Record<string, string>>;
 
-/** Starts a server of its own, unless `address` names an empty database. */
+/** Starts a new server, unless `address` points to an empty database. */
 export async function openBank(context: Context, name: StoreName, address?: string): Promise<Bank> {
   const store = await STORES[name]();
   const url = address ?? (await store.start(context)).address;

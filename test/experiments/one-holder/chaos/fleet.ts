@@ -1,4 +1,6 @@
-/** The processes of the experiments `chaos` and `soak`, their faults, and what they report. */
+/**
+ * Runs the workers for `prove chaos` and `prove soak`, injects faults, and collects their reports.
+ */
 import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -82,7 +84,7 @@ export class Fleet {
     return Math.ceil(performance.now() - sinceMs);
   }
 
-  /** Stops a process just before it writes, until the others have gone on without it. */
+  /** Pauses a process just before it writes, until the others have moved on without it. */
   async pauseIn(work: Work): Promise<void> {
     // Any process may run the next run.
     const asked = work === 'run' ? this.#all : [this.#random.pick(this.#all)];

@@ -1,4 +1,4 @@
-/** What the experiments `chaos` and `soak` and their processes agree on. */
+/** Definitions that `prove chaos` and `prove soak` share with their workers. */
 import type { StoreName } from '../../../support/stores/index.ts';
 
 export const ACCOUNTS = 4;

@@ -1,6 +1,7 @@
 /**
- * A service that moves money between accounts, and records a scheduled run each second. A transfer reads and writes in separate
- * transactions, so only its locks and the guard keep the balances right. Any unexpected error ends the process.
+ * A service that transfers money between accounts, and records a scheduled run every second. A
+ * transfer reads and writes in separate transactions, so only its locks and the guard keep balances
+ * correct. Any unexpected error crashes the process.
  */
 import { randomInt, randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -50,7 +51,7 @@ export const locks = await connect(backendUrl, {
   log: (_level, message) => report({ type: 'log', message }),
 });
 export const holdfast = isGuarded ? await bank.guard({ locks, ...guardOptions }) : undefined;
-// The faults are those of the backend, which `holdfast.schedule` does not use.
+// The faults target the lock backend, which `holdfast.schedule` doesn't use.
 locks.schedule('each-second', '* * * * * *', (run) => {
   const record = (tx: unknown) => recordRun(tx, run);
   return holdfast

@@ -1,4 +1,4 @@
-/** A process of the experiment `chaos`. */
+/** A worker process for `prove chaos`. */
 import { serve } from './service.ts';
 
 await serve();

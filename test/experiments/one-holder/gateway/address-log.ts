@@ -1,4 +1,7 @@
-/** Records which hosts have an address. One process reads the events of all kernels, in the order in which they happened. */
+/**
+ * Tracks which hosts hold an address. A single process reads every host's kernel events, so they
+ * stay in order.
+ */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';

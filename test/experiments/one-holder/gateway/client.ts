@@ -1,4 +1,7 @@
-/** A machine that uses the gateway: it sends packets to an address, and its ARP table tells which host gets them. */
+/**
+ * A machine that sends packets to the gateway address. Its ARP table shows which host receives
+ * them.
+ */
 import { execFile } from 'node:child_process';
 import { createSocket, type Socket } from 'node:dgram';
 import { promisify } from 'node:util';

@@ -1,4 +1,6 @@
-/** Two routers with two virtual addresses: `holdfast` keeps one with its leader, and keepalived the other with its master. */
+/**
+ * Two routers with two virtual addresses, one managed by `holdfast` and the other by keepalived.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

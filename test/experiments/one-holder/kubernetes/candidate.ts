@@ -1,6 +1,7 @@
 /**
- * A candidate of `prove kubernetes`. While it leads, it reads a counter and writes the next value. After the message
- * `stall` it waits between the two for another message, as slow work would.
+ * A candidate for `prove kubernetes`. While it's the leader, it reads a counter and writes the next
+ * value. A `stall` message simulates a slow task by holding the write until another message
+ * arrives.
  */
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';

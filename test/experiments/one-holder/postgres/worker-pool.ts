@@ -1,7 +1,7 @@
 /**
- * The client processes of `postgres-faults` and `etcd-faults`, and the resource that they write. It
- * is a register that keeps the highest token it has seen; reads raise it too. Beside it, on the
- * same schedule, an unguarded register accepts every write: the control.
+ * Manages the workers for `postgres-faults` and `etcd-faults`, and the register that they write to.
+ * The register tracks the highest token it has seen in a read or a write. As the control, an
+ * unguarded register gets the same writes and accepts them all.
  */
 
 import { type ChildProcess, fork } from 'node:child_process';

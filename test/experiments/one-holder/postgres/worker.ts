@@ -1,7 +1,7 @@
 /**
- * A client process of `postgres-faults` and `etcd-faults`. In a loop, it takes the lock, reads and
- * writes the registers, and puts a key into the backend. It checks nothing before it writes, like a
- * process that was paused and believes that it still holds the lock.
+ * A worker for `postgres-faults` and `etcd-faults`. In a loop, it takes the lock, reads and writes
+ * the registers, and puts a key in the backend. It doesn't check the lock before writing, just like
+ * a paused process that assumes it's still the holder.
  */
 import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../../../packages/holdfast/src/client/grant.ts';

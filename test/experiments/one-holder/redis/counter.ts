@@ -1,4 +1,7 @@
-/** A process of `prove redlock`. It counts with `acquire`, `extend` and `using` in turn. */
+/**
+ * A worker for `prove redlock`. It increments a counter, rotating between `acquire`, `extend`, and
+ * `using`.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import Adapter from '../../../../packages/holdfast/src/integrations/redlock/index.ts';

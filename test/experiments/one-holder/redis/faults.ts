@@ -1,4 +1,4 @@
-/** The ways in which Redis loses acknowledged writes. */
+/** Faults that make Redis lose acknowledged writes. */
 
 import assert from 'node:assert/strict';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
@@ -14,7 +14,7 @@ export interface Fault {
   readonly primary: Redis;
   /** Runs before the holders take their locks. */
   prepare?(): void;
-  /** Returns the server that the rivals use afterwards. */
+  /** Returns the server that the rivals use after the fault. */
   cause(): Promise<Redis>;
   /** Runs after the delayed writes have arrived. */
   heal?(): Promise<void>;

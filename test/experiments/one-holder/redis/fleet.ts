@@ -1,4 +1,7 @@
-/** The workers of `prove redis-faults`. Each side has a holder, whose write is delayed, and its rival. */
+/**
+ * Manages the workers for `prove redis-faults`. Each library gets a holder, whose write is delayed,
+ * and a rival.
+ */
 import type { ChildProcess } from 'node:child_process';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { eventually } from '../../../support/waiting.ts';

@@ -1,4 +1,4 @@
-/** What `prove redis-faults` and its workers share. */
+/** Definitions that `prove redis-faults` shares with its workers. */
 import type { RedisOptions } from 'ioredis';
 
 export const TTL_MS = 2_000;
@@ -21,7 +21,10 @@ export interface Settings {
   readonly hasInfo: boolean;
 }
 
-/** `delay` holds back the next write, after the last check of its lock, until `deliver`. Renewals go on. */
+/**
+ * `delay` holds the next write after its final lock check, until `deliver` arrives. Renewals
+ * continue in the meantime.
+ */
 export type Command = 'delay' | 'deliver';
 
 export type Event =

@@ -1,6 +1,6 @@
 /**
- * A process of `prove redis-faults`. It increments a counter in PostgreSQL under a lock in Redis, and records a scheduled run
- * each second. Any unexpected error ends it.
+ * A worker for `prove redis-faults`. It increments a PostgreSQL counter under a Redis lock, and
+ * records a scheduled run every second. Any unexpected error crashes it.
  */
 import assert from 'node:assert/strict';
 import { randomInt } from 'node:crypto';
@@ -39,7 +39,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
   const locks = await connect(client, { ttl: TTL_MS, log: () => {} });
   assert.equal(locks.backend.properties.warning === undefined, hasInfo);
   const holdfast = await createHoldfast(pool, { locks });
-  // The faults are those of Redis, which `holdfast.schedule` does not use.
+  // The faults target Redis, which `holdfast.schedule` doesn't use.
   locks.schedule('runs', '* * * * * *', (run) =>
     holdfast.withIdempotencyKey(
       run.id,

@@ -1,4 +1,7 @@
-/** Holds a lock while a command runs, without ending the command in time. The control of `test/experiments/one-holder/run.ts`. */
+/**
+ * The control for `prove run`. It holds a lock while a command runs, but doesn't kill the command
+ * before the lock expires.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';

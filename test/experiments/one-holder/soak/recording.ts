@@ -1,4 +1,4 @@
-/** Records figures over time, and compares the thirds of a run. */
+/** Records measurements over time, and compares each third of a run. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { measureBackend, measureSchema } from './sizes.ts';
 
@@ -37,7 +37,7 @@ export class Recording {
     return samples ? samples.at(-1)!.value / samples[0]!.value : 1;
   }
 
-  /** `NaN` without a sample, which passes no comparison. */
+  /** Returns `NaN` if there are no samples, so any threshold check fails. */
   mean(figure: Figure, { fromMs, toMs }: Period): number {
     const samples = (this.#samples.get(figure) ?? []).filter(
       ({ atMs }) => atMs >= fromMs && atMs < toMs,

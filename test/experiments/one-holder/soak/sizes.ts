@@ -14,7 +14,7 @@ export function measureBackend(url: string): Promise<Size> {
   return url.startsWith('postgres:') ? measureSchema(url, 'holdfast') : measureRedis(url);
 }
 
-/** The bytes are those of the files, so they include indexes and dead rows. */
+/** Measures file sizes, so the result includes indexes and dead rows. */
 export async function measureSchema(url: string, schema: string): Promise<Size> {
   const client = await connectPostgres(url);
   const ask = async (sql: string): Promise<number> => Number((await client.query(sql)).rows[0].n);

@@ -1,6 +1,7 @@
 /**
- * A process of the experiment `soak`. Beside the transfers and scheduled runs of `chaos`, it fulfils orders under ever new locks,
- * campaigns to lead a relay, and works on one job after another. Each piece of work appends an entry to a list in the bank.
+ * A worker for `prove soak`. On top of the transfers and scheduled runs from `prove chaos`, it
+ * fulfills orders under new lock names, campaigns to lead a relay, and runs a series of jobs. Each
+ * task appends an entry to a list in the bank database.
  */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -113,7 +114,9 @@ async function runImport(): Promise<void> {
   await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
 }
 
-/** The bank is another database than the backend, so only these calls take transaction locks. */
+/**
+ * The bank and the lock backend are separate databases, so only these calls take transaction locks.
+ */
 async function lockInTransaction(): Promise<void> {
   await guardOfBackend?.withLock(`carts/${randomUUID()}`, () => pause(1));
 }

@@ -1,7 +1,7 @@
 /**
- * One random history of a stock of seats, in simulated time. Kiosks sell from their shares while they are paused, offline,
- * restarted or lost, and an operator takes shares back at random, also those of living kiosks. The box office records the
- * sales, and checks the tokens of the shares.
+ * Runs one random history of seat sales in simulated time. Kiosks sell from their shares while
+ * being paused, disconnected, restarted, or lost. An operator reclaims shares at random, even from
+ * live kiosks. The box office records each sale and checks its share's token.
  */
 import { sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
@@ -231,7 +231,7 @@ class Kiosk {
   async #release(): Promise<void> {
     const share = this.#share;
     await Promise.all(this.#open.splice(0));
-    // A restart has replaced it meanwhile, or it was lost.
+    // The share was lost in the meantime, or a restart replaced it.
     if (!share || share !== this.#share) return;
     while (true) {
       const isOver = await attempt(() => this.#stock.release(share));

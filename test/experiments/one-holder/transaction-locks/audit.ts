@@ -1,4 +1,4 @@
-/** Compares what the jobs have reported with each other, and with the rows of the database. */
+/** Checks the jobs' reports against each other and against the database. */
 import type { Run } from './fleet.ts';
 import type { Hold } from './messages.ts';
 
@@ -89,7 +89,8 @@ function countOverlaps(runs: readonly Run[]): number {
 function describeUnexpected({ job, result }: Run): string[] {
   if (!result || result.outcome === 'acknowledged') return [];
   const { code, message } = result;
-  // PostgreSQL may refuse a transaction above "read committed", also for the writes of other names.
+  // Above "read committed", PostgreSQL may abort a transaction even because of writes under other
+  // lock names.
   if (['conflict', '40001'].includes(code) && job.isolation !== 'read committed') return [];
   return EXPECTED_CODES.includes(code) ? [] : [`${job.kind}, ${code}: ${message}`];
 }

@@ -1,4 +1,4 @@
-/** The faults of the experiment `transaction-locks`. Each one throws unless it has had its effect. */
+/** The faults for `prove transaction-locks`. Each one throws if it didn't take effect. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { stopProcess } from '../../../support/servers/daemon.ts';
 import { killServer, startStandby } from '../../../support/servers/postgres.ts';

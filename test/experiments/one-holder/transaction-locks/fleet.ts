@@ -1,4 +1,4 @@
-/** The processes of the experiment `transaction-locks`, and the record of their jobs. */
+/** Manages the workers for `prove transaction-locks`, and records their jobs. */
 import type { ChildProcess } from 'node:child_process';
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Context } from '../../../../scripts/experiment.ts';

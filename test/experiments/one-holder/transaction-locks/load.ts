@@ -1,4 +1,4 @@
-/** Random jobs on a few names, two at a time in each process. */
+/** Runs random jobs on a few lock names, two at a time in each process. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { isAcknowledged, listWays } from './audit.ts';

@@ -1,4 +1,4 @@
-/** What the experiment `transaction-locks` and its processes agree on. */
+/** Definitions that `prove transaction-locks` shares with its workers. */
 
 export const TTL_MS = 2_000;
 export const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
@@ -11,9 +11,14 @@ export interface Job {
   readonly kind: 'withLock' | 'lease' | 'reader';
   readonly names: readonly [string] | readonly [string, string];
   readonly isolation: (typeof ISOLATIONS)[number];
-  /** The text of a grant does not know of its loss, so only the database can refuse it. */
+  /**
+   * Passes a serialized grant, which can't tell that its lock was lost, so only the database can
+   * reject it.
+   */
   readonly showsText?: boolean;
-  /** What the job waits for after its first read: a time in milliseconds, or the command to go on. */
+  /**
+   * What the job waits for after its first read: a delay in milliseconds, or a command to continue.
+   */
   readonly delay: number | 'gate';
 }
 

@@ -1,6 +1,7 @@
 /**
- * Two arranged schedules, in which a lease meets a transaction lock. Each depends on one part of the SQL, so each runs
- * with that part and without it. They run once for each route and isolation level of the lease, on names of their own.
+ * Two scripted interleavings in which a lease conflicts with a transaction lock. Each depends on
+ * one check in the SQL, so it runs with and without that check. Both are repeated for each route
+ * and isolation level that the lease can use, with separate lock names.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
@@ -102,7 +103,8 @@ async function requestDuringTransaction(world: World, cases: readonly Case[]): P
     fleet.start(leaseHolder, { ...lease, delay: 'gate' }),
   );
   const names = cases.map(({ lease }) => `'${lease.names[0]}'`);
-  // A lock request waits in the queue. A holder, which has got its grant too early, waits in `withFence`.
+  // A lock request waits in the queue, while a holder that was granted the lock too early waits in
+  // `withFence`.
   const waiters = `select from holdfast.lock_request where name in (${names}) and state = 'waiting'
     union all select from pg_locks where locktype = 'advisory' and not granted`;
   await fleet.until(
@@ -124,7 +126,8 @@ async function writeAfterTransaction(world: World, cases: readonly Case[]): Prom
   const paused = new Set(cases.map(({ leaseHolder }) => leaseHolder.child));
   for (const { pid } of paused) await stopProcess(pid!);
   await using locks = await connect(server.url, { waitTimeout: '30s', log: () => {} });
-  // This waits for the expiry without entering the guard. A `withLock` would wait with a lease, and raise the mark.
+  // Wait for the lease to expire without going through the guard, whose `withLock` would take a
+  // lease and advance the high-water mark.
   await Promise.all(cases.map(({ lease }) => locks.withLock(lease.names[0], () => {})));
   const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
   await Promise.all(transactions.map((run) => finishAs(world, run, 'acknowledged')));

@@ -1,6 +1,6 @@
 /**
- * A process that runs jobs. A writer reads the last number of a name, and appends the next one. No row is updated and
- * no constraint applies, so only the lock keeps a number from being appended twice.
+ * A process that runs jobs. A writer reads the last number stored under a name, and appends the
+ * next one. There are no row updates or constraints, so only the lock prevents duplicates.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
@@ -101,7 +101,10 @@ async function delay(id: number, job: Job, isTransactionLock: boolean): Promise<
   gates.delete(id);
 }
 
-/** An error of the work's own statement is that of the driver. Its transaction is rolled back. */
+/**
+ * When one of the callback's own statements fails, the error comes from the driver and the
+ * transaction is rolled back.
+ */
 function describeFailure(error: Error & { readonly code?: string }): Result {
   const { message } = error;
   if (HoldfastError.is(error)) return { outcome: error.outcome, code: error.code, message };

@@ -1,4 +1,4 @@
-/** The servers and processes of the experiment `transaction-locks`. */
+/** Sets up the servers and processes for `prove transaction-locks`. */
 import pg from 'pg';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { type Postgres, startPgBouncer, startPostgres } from '../../../support/servers/postgres.ts';
@@ -9,7 +9,7 @@ import { Fleet, ROUTES, type Worker } from './fleet.ts';
 export interface World {
   readonly context: Context;
   readonly fleet: Fleet;
-  /** Two on each route. Neighbours have different routes. */
+  /** Two workers per route. Adjacent workers use different routes. */
   readonly workers: readonly Worker[];
   /** The address of the present primary. */
   readonly proxy: TcpProxy;

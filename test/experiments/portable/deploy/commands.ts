@@ -1,4 +1,7 @@
-/** Runs the commands in the Dockerfile and the units, with their paths below a clean folder and their ports on loopback. */
+/**
+ * Runs the commands from the Dockerfile and systemd units, with paths redirected to a clean folder
+ * and ports bound to loopback.
+ */
 import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, readFileSync } from 'node:fs';

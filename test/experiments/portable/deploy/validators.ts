@@ -1,4 +1,7 @@
-/** Gives each file to the tool that reads it in production. The control is the same file with one mistake. */
+/**
+ * Validates each file with the tool that reads it in production. The control is the same file with
+ * one mistake.
+ */
 import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** A user's program. It is copied into a project that has installed the packed package. */
+/** A sample program that gets copied into a project with the package tarball installed. */
 import { readFile, writeFile } from 'node:fs/promises';
 import { connect, HoldfastError } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';

@@ -1,4 +1,7 @@
-/** Tests without a database, in which the runner fakes all that it can, already while Holdfast is loaded. */
+/**
+ * Tests that don't use a database. The runner fakes everything it can, even while Holdfast is
+ * loading.
+ */
 import { mkdtempSync } from 'node:fs';
 
 afterEach(() => {

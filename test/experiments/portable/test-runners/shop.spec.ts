@@ -1,4 +1,7 @@
-/** A user's tests, which all share one development database. For Vitest, `jest` is replaced by `vi`. */
+/**
+ * Sample application tests that share one development database. For Vitest, `jest` is replaced with
+ * `vi`.
+ */
 import { Test, type TestingModule } from '@nestjs/testing';
 import { connect, LockClient } from 'holdfast';
 import { Sale, Shop, ShopModule } from './shop';

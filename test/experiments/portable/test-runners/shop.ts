@@ -1,4 +1,7 @@
-/** A user's NestJS service. `prove test-runners` copies it into projects that have installed the packed package. */
+/**
+ * A sample NestJS service. `prove test-runners` copies it into projects with the package tarball
+ * installed.
+ */
 import { Injectable, Module } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import type { DatabaseSchedule, Job } from 'holdfast';

@@ -1,4 +1,7 @@
-/** Follows the tutorial for one machine as a reader with Git Bash does: bash starts the `npm` and `npx` for Windows. */
+/**
+ * Follows the single-machine tutorial like a Git Bash user, with bash running the Windows versions
+ * of `npm` and `npx`.
+ */
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { LIBRARY } from '../../../../scripts/workspaces.mjs';

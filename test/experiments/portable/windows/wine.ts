@@ -1,4 +1,4 @@
-/** Sets up a Wine of its own, with conda-forge's Node.js for Windows. */
+/** Sets up an isolated Wine environment with conda-forge's Node.js for Windows. */
 import { execFile, execFileSync } from 'node:child_process';
 import {
   cpSync,

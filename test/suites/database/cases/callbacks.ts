@@ -1,4 +1,4 @@
-/** The work of `withLock`: its commit, and all that can stop it. */
+/** Tests how a `withLock` callback commits, and everything that can abort it. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { TRY_TIMEOUT_MS } from '../../../../packages/holdfast/src/client/session/requests.ts';
@@ -76,7 +76,7 @@ export const CALLBACK_CASES: Case[] = [
       await holdfast.withLock(a, () => assert.rejects(late()));
       await expectSales();
     },
-    async 'work that awaits a slow service outlasts idleTimeout and wait, and keeps its lock'({
+    async 'a callback that awaits a slow service keeps its lock past idleTimeout and waitTimeout'({
       open,
       locks,
       other,

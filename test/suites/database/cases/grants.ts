@@ -1,4 +1,7 @@
-/** `withFence` and `fence`. A grant in text form never notices its loss, like that of a paused process. */
+/**
+ * Tests `withFence` and `fence`. A serialized grant stands in for a paused process, because it
+ * never notices that its lock was lost.
+ */
 import assert from 'node:assert/strict';
 import { type Case, cases, fails, nothing, SOON, stayInside } from '../scene.ts';
 

@@ -1,4 +1,4 @@
-/** The one object: its options, its client, its console, and its end. */
+/** Tests the `holdfast` object's options, client, console, and shutdown. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { openMemoryBackend } from '../../../../packages/holdfast/src/backend/memory.ts';
@@ -74,7 +74,7 @@ export const HANDLE_CASES: Case[] = [
       ])
         await fails(call(), 'invalid-argument');
     },
-    async 'a guard with another backend than before does not open'({ holdfast, open, a, selling }) {
+    async 'a guard fails to open if its lock backend has changed'({ holdfast, open, a, selling }) {
       await holdfast.withLock(a, selling('ann'));
       await using backend = openMemoryBackend();
       await using locks = await connect(backend);

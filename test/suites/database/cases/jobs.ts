@@ -1,4 +1,7 @@
-/** What jobs and effects need of each client. `../../jobs/` has the cases for their behaviour. */
+/**
+ * Tests what jobs and effects require from each database client. Their general behavior is covered
+ * in `../../jobs/`.
+ */
 import assert from 'node:assert/strict';
 import { type Case, cases, FAILURE, SOON, YEARLY } from '../scene.ts';
 
@@ -66,7 +69,7 @@ export const JOB_CASES: Case[] = [
       await assert.rejects(call, FAILURE);
       assert.equal(await holdfast.effect(a, () => 2), 1);
     },
-    async 'a lost commit of a job is repeated, but in a new attempt if the client tracks changes'({
+    async "a job's lost commit is retried, in a new attempt if the client tracks changes"({
       open,
       locks,
       client,

@@ -1,4 +1,4 @@
-/** Calls that join the transaction of enclosing work, with the option `tx`. */
+/** Tests calls that join an outer transaction through the `tx` option. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -36,7 +36,7 @@ export const JOIN_CASES: Case[] = [
       await fails(holdfast.withFence(older, selling('stale'), { lock: b }), 'stale-token');
       await expectSales('debit', 'credit');
     },
-    async 'nothing commits if joined work fails or is not awaited'({
+    async "nothing commits if a joined call fails or isn't awaited"({
       holdfast,
       a,
       b,
@@ -100,13 +100,7 @@ export const JOIN_CASES: Case[] = [
       await fails(call, 'lock-lost', 'unknown');
       await expectSales();
     },
-    async 'joined work sees what the holder before it has written'({
-      holdfast,
-      client,
-      other,
-      a,
-      b,
-    }) {
+    async "a joined call sees the previous holder's writes"({ holdfast, client, other, a, b }) {
       const grant = await other.locks.acquire(b);
       const join = (tx: unknown) =>
         holdfast.withLock(b, (same) => client.countSales(same, a), { tx, ...SOON });
@@ -116,7 +110,7 @@ export const JOIN_CASES: Case[] = [
       await other.holdfast.withFence(grant, other.selling('before')).finally(grant.release);
       assert.equal(await seen, 1);
     },
-    async 'joined calls of one name take turns, also for the name of the transaction'({
+    async "joined calls for the same lock take turns, even if it's the transaction's own lock"({
       holdfast,
       client,
       a,

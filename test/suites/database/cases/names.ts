@@ -1,4 +1,4 @@
-/** Several names in one call, and the order of waiters. */
+/** Tests calls that take several locks, and the order in which waiters are served. */
 import assert from 'node:assert/strict';
 import type { RejectEvent } from '../../../../packages/holdfast/src/guard/index.ts';
 import {
@@ -34,7 +34,8 @@ export const NAME_CASES: Case[] = [
       await fails(guard.withFence(older, nothing, { lock: a }), 'stale-token');
       assert.equal(refusals.length, 1);
       const { resource, mark } = refusals[0]!;
-      // Only `b` has a newer mark. A backend in the same database needs no mark to know that `a` was released.
+      // Only `b` has a newer high-water mark. A backend in the same database can tell that `a` was
+      // released without one.
       assert.equal(resource, mark === undefined ? a : b);
     },
     async 'a call that waits for one name holds no later one'({
@@ -49,12 +50,12 @@ export const NAME_CASES: Case[] = [
       const both = holdfast.withLock([b, a], selling('both'));
       await waitForQueue(other.locks, a, 1);
       assert.ok(await isFree(other.locks, b));
-      // `both` waits until this call has ended, so it would block this call for ever if it held `b`.
+      // `both` waits for this call to finish, so the two would deadlock if `both` held `b`.
       await holdfast.withLock(b, selling('second')).finally(grant.release);
       await both;
       await expectSales('second', 'both');
     },
-    async 'a call that does not get one of many names keeps none'({
+    async 'a call that fails to get one of its locks releases all the others'({
       holdfast,
       locks,
       other,

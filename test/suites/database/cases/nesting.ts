@@ -1,4 +1,7 @@
-/** Calls within work that do not join its transaction, as in existing methods that lock too. */
+/**
+ * Tests nested calls that don't join the outer transaction, such as existing methods that take
+ * their own locks.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Case, cases, FAILURE, fails, POOL_SIZE, stayInside } from '../scene.ts';
@@ -49,7 +52,7 @@ export const NESTING_CASES: Case[] = cases(['async callbacks'], {
     await started;
     await expectSales('work', 'task');
   },
-  async 'of two calls that wait for each other, one fails, and commits no half'({
+  async 'when two calls deadlock, one fails without committing partial writes'({
     holdfast,
     a,
     b,

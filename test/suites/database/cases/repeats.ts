@@ -1,4 +1,4 @@
-/** When the guard runs a callback again, and when it must not. */
+/** Tests when the guard retries a callback, and when it must not. */
 import assert from 'node:assert/strict';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { type Case, cases, fails, type Scene, stayInside } from '../scene.ts';
@@ -40,7 +40,7 @@ async function collide(
 
 export const REPEAT_CASES: Case[] = [
   ...cases(['conflicts between transactions'], {
-    async 'withLock reports a conflict, and does not repeat its work unasked'(scene) {
+    async "withLock reports a conflict, and doesn't retry the callback by default"(scene) {
       const { codes, runs } = await collide(scene, scene.holdfast.withLock);
       assert.deepEqual([codes[0], runs], ['conflict', 2]);
     },
@@ -86,7 +86,7 @@ export const REPEAT_CASES: Case[] = [
     },
   }),
   ...cases([], {
-    async 'a conflict that the work throws itself is not repeated'({ holdfast, a }) {
+    async "a conflict thrown by the callback itself isn't retried"({ holdfast, a }) {
       let runs = 0;
       const work = (): never => {
         runs++;

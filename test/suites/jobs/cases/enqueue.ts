@@ -147,7 +147,7 @@ export const ENQUEUE_CASES: Case[] = [
       ]);
       assert.deepEqual(ran.sort(), ['known', 'x', 'y']);
     },
-    async 'all callers of a job get its result, in any process, also when it is long done'({
+    async "callers in any process get a job's result, even long after it finished"({
       holdfast,
       open,
     }) {
@@ -180,7 +180,7 @@ export const ENQUEUE_CASES: Case[] = [
       stop.release();
       await untilJob('a', 'completed');
     },
-    async 'a job that has begun never ends as rejected'({ holdfast }) {
+    async 'a job that has started never has the outcome rejected'({ holdfast }) {
       const endings = {
         throws: fail,
         unstorable: () => 1n,

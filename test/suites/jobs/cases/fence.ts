@@ -1,4 +1,7 @@
-/** The row of a job is its fence: only the present attempt commits, and each page once. */
+/**
+ * Checks that a job's row acts as its fence: only the current attempt can commit, and each page
+ * commits once.
+ */
 import assert from 'node:assert/strict';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
@@ -24,7 +27,8 @@ export const FENCE_CASES: Case[] = [
           .then(() => job.saveCheckpoint(1, writing('stale', frozen)))
           .then(refusal.resolve, refusal.reject)
           .then(hang);
-      // With a free slot, a poll that is under way could take the restored job, and with it the number of the attempt.
+      // If a slot were free, an in-flight poll could claim the restored job and use up the attempt
+      // number.
       await frozen.holdfast
         .defineJob(JOB, work, { concurrency: 1, initialCheckpoint: 0 })
         .enqueue(undefined, { id: 'a' });
@@ -109,7 +113,7 @@ export const FENCE_CASES: Case[] = [
       await holdfast.jobs.retry(JOB, 'a');
       assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'a' }), calls], ['shipped', 1]);
     },
-    async 'a cancelled job begins no call, and leaves no doubt'({ holdfast }) {
+    async "a cancelled job doesn't start a call or leave an effect in doubt"({ holdfast }) {
       let calls = 0;
       const jobs = holdfast.defineJob(JOB, (_, job) =>
         holdfast.jobs.cancel(JOB, 'a').then(() => job.effect('charge', () => ++calls)),
@@ -200,7 +204,7 @@ export const FENCE_CASES: Case[] = [
       await run;
       await expectRows();
     },
-    async 'a signal ends the wait for a commit that gets no response'({ openBehindProxy }) {
+    async 'a signal aborts the wait for an unacknowledged commit'({ openBehindProxy }) {
       const { replica, proxy } = await openBehindProxy();
       const abort = new AbortController();
       const work = (): void => {

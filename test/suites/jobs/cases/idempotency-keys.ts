@@ -1,4 +1,4 @@
-/** `withIdempotencyKey`, and the values and ids that all calls share. */
+/** Tests `withIdempotencyKey`, and the rules for values and IDs that apply to every call. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fails, nothing } from '../../database/scene.ts';
@@ -92,9 +92,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
         [[], undefined],
       );
     },
-    async 'a different payload under a known id is refused, but not another order of keys'({
-      holdfast,
-    }) {
+    async 'a duplicate ID is rejected if its payload differs, ignoring key order'({ holdfast }) {
       const jobs = holdfast.defineJob<unknown>(JOB, () => 1);
       const calls = [
         (payload: object) => holdfast.withIdempotencyKey('a', () => 1, { payload }),

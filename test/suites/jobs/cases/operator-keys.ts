@@ -1,4 +1,4 @@
-/** What operators see of delayed jobs and ordering keys. */
+/** Tests how delayed jobs and ordering keys appear to operators. */
 import assert from 'node:assert/strict';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB, range, type Scene, Stop } from '../scene.ts';

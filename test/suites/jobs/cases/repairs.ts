@@ -1,4 +1,4 @@
-/** What operators see, and that each of their actions is safe. */
+/** Tests what operators see, and checks that each of their actions is safe. */
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -21,7 +21,7 @@ async function readDaysLeft(
 }
 
 export const REPAIR_CASES: Case[] = cases([], {
-  async 'a doubt holds up only its own job, and each permission allows one more call'({
+  async 'an in-doubt effect blocks only its own job, and each approved retry allows one more call'({
     holdfast,
     decide,
     untilJob,
@@ -158,7 +158,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     );
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), true);
   },
-  async 'a late error does not wake an in-doubt job, which could then go round for ever'({
+  async "a late error doesn't wake an in-doubt job, which could otherwise loop forever"({
     holdfast,
     untilJob,
   }) {
@@ -414,7 +414,10 @@ export const REPAIR_CASES: Case[] = cases([], {
       await fails(action(JOB, 'unknown'), 'not-found');
     }
   },
-  async 'pages list each job once, those that need a person first'({ holdfast, changeRow }) {
+  async 'pages list each job once, starting with jobs that need manual intervention'({
+    holdfast,
+    changeRow,
+  }) {
     await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(1_100)));
     await changeRow('1099', { state: 'failed' });
     await changeRow('0000', { state: 'completed' });

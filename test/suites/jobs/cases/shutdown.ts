@@ -1,4 +1,4 @@
-/** A deployment hands jobs over, and needs no person. */
+/** Checks that a deployment hands off jobs without manual intervention. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';

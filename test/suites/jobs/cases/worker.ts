@@ -1,4 +1,4 @@
-/** The worker: its slots, its lease, and how it counts errors, crashes and outages. */
+/** Tests a worker's slots and lease, and how it counts errors, crashes, and outages. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TTL_MS_DEFAULT } from '../../../../packages/holdfast/src/client/session/sessions.ts';
@@ -213,7 +213,7 @@ export const WORKER_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'a job with atMostOnce does not repeat the work of a lost commit'({
+    async "a job with atMostOnce doesn't rerun the callback after a lost commit"({
       holdfast,
       own,
       namespace,

@@ -1,4 +1,4 @@
-/** Starts the programs of one copy of an example, as a user would in several terminals. */
+/** Starts the programs in one copy of an example, as a user would from several terminals. */
 import { spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';

@@ -1,4 +1,4 @@
-/** Copies the folders of `examples/` beside the packed package. */
+/** Copies folders from `examples/` next to the installed package tarball. */
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transform } from 'esbuild';

@@ -1,6 +1,7 @@
 /**
- * Loaded before a program with `--import`. It stops the process once (`SIGSTOP`), so the program needs no hook.
- * `request` and `bytes` stop it after the last check that any code in the process could make.
+ * Preload this with `--import` to pause a program once with `SIGSTOP`, without changing its code.
+ * The `request` and `bytes` triggers fire after the last check that the process could possibly
+ * make.
  */
 import { readFileSync, writeSync } from 'node:fs';
 import { Session } from 'node:inspector';

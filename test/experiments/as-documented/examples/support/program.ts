@@ -1,4 +1,4 @@
-/** A running program of an example, of which a story sees only the output. */
+/** Wraps a running example program. Stories can only observe its output. */
 import type { ChildProcessWithoutNullStreams } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { eventually } from '../../../../support/waiting.ts';
@@ -64,7 +64,8 @@ export class Program {
   }
 
   #record(line: string): void {
-    if (!this.output.endsWith(`${line}\n`)) this.#say(line.replace(/ \(raised .*/, ''));
+    if (!this.output.endsWith(`${line}\n`))
+      this.#say(line.replace(/(?<=newer lock holder) \(.*\)(?=\. Acquire)/, ''));
     this.output += `${line}\n`;
   }
 

@@ -1,4 +1,6 @@
-/** The servers that several stories need. Those of Holdfast come from the packed package. */
+/**
+ * Starts servers that several stories need. Holdfast's own servers run from the package tarball.
+ */
 import { resolve } from 'node:path';
 import type { Context } from '../../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';

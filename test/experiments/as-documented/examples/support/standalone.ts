@@ -1,4 +1,7 @@
-/** Installs an example with npm, because its application is too large for the repository's own packages. */
+/**
+ * Installs an example with npm when its application is too large to add to the repository's
+ * dependencies.
+ */
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { delimiter, dirname, join, resolve } from 'node:path';

@@ -1,4 +1,7 @@
-/** A story drives an example through a fault: first as it is, and then with the change of each control. */
+/**
+ * A story runs an example through a fault, first unmodified and then with each control's change
+ * applied.
+ */
 import { join } from 'node:path';
 import type { Context, Report, Results, Story } from '../../../../../scripts/experiment.ts';
 import { within } from '../../../../support/waiting.ts';
@@ -40,7 +43,7 @@ export function defineStory(plot: Plot): ExampleStory {
     ...plot,
     tell: (context) => tell(plot, context),
     async run(context) {
-      context.log(`Installing the package beside a copy of examples/${plot.name} …\n`);
+      context.log(`Installing Holdfast for a temporary copy of examples/${plot.name}…\n`);
       if (plot.isStandalone) await installStandalone(context.scratch, plot.name);
       else await installFor(context.scratch, [plot.name]);
       return await tell(plot, context);
@@ -52,19 +55,19 @@ export function defineStory(plot: Plot): ExampleStory {
 export function withoutGuard(file: string, guard: string, harm: Results): Control {
   const isDatabase = guard === 'postgres' || guard === 'sqlite';
   return {
-    change: `${file} has no guard; the locks are the same`,
+    change: `${file} takes the same locks, but doesn't use a guard`,
     edits: [[file, `'holdfast/${isDatabase ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"]],
     harm,
   };
 }
 
 async function tell(plot: Plot, context: Context): Promise<Report> {
-  context.log('The example as it is:');
+  context.log('Running the example as written:');
   const results = await runCopy(plot, context, []);
   let ok = matches(results, plot.expected, context);
   const control: Record<string, Results[string]> = {};
   for (const { change, edits, harm } of plot.controls) {
-    context.log(`\nWith one change: ${change}.`);
+    context.log(`\nRunning it again with one change: ${change}.`);
     const seen = await runCopy(plot, context, edits);
     ok = matches(seen, harm, context) && ok;
     for (const [name, value] of Object.entries(seen)) {

@@ -1,6 +1,6 @@
 /**
- * For the controls: what a careful program does with a lock but without fencing. These functions stand in for the guards.
- * They take the same locks, and use transactions and records in the same places, but compare no tokens.
+ * Stand-ins for the guards, used by the controls. They behave like a careful program that locks but
+ * doesn't fence: they use the same locks, transactions, and records, but never compare tokens.
  */
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';

@@ -1,4 +1,7 @@
-/** `clients.mjs BACKEND_URL DATABASE_URL`: three clients count in PostgreSQL under the backend's locks, and run a job. */
+/**
+ * `clients.mjs BACKEND_URL DATABASE_URL`: three clients increment a PostgreSQL counter under the
+ * backend's locks, and run a job.
+ */
 import assert from 'node:assert/strict';
 import { connect } from 'holdfast';
 import { createHoldfast } from 'holdfast/postgres';

@@ -1,4 +1,7 @@
-/** `commands.mjs CASE`: checks the command `holdfast`. A control succeeds if the harm happens. */
+/**
+ * `commands.mjs CASE`: tests the `holdfast` CLI. A control case passes if the expected failure
+ * happens.
+ */
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';

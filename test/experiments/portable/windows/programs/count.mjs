@@ -1,6 +1,6 @@
 /**
- * `count.mjs guarded|plain ROUNDS [KILL_ROUND]`: counts in two files and a log, under a lock. In the round
- * `KILL_ROUND`, the process is killed after the first file.
+ * `count.mjs guarded|plain ROUNDS [KILL_ROUND]`: increments a counter in two files and a log, under
+ * a lock. In round `KILL_ROUND`, the process is killed after writing the first file.
  */
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';

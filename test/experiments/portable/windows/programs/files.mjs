@@ -1,4 +1,7 @@
-/** `files.mjs CASE`: checks the directory and the guard for files where Windows differs from Linux. */
+/**
+ * `files.mjs CASE`: tests the directory backend and the file guard where Windows differs from
+ * Linux.
+ */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';

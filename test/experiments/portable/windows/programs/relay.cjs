@@ -1,4 +1,6 @@
-/** Runs a command under Wine, and copies its output. There, `process.stdout` of Node.js fails on a Unix pipe. */
+/**
+ * Runs a command and relays its output, because under Wine, `process.stdout` fails on a Unix pipe.
+ */
 const { spawn } = require('node:child_process');
 const { writeSync } = require('node:fs');
 

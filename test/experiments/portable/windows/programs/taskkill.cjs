@@ -1,4 +1,7 @@
-/** Imitates `taskkill /pid PID /t /f` as Microsoft documents it, because the taskkill of Wine 8 has no `/t`. */
+/**
+ * Emulates `taskkill /pid PID /t /f` as Microsoft documents it, because Wine 8 doesn't support
+ * `/t`.
+ */
 const { execSync } = require('node:child_process');
 
 const [root, ...flags] = process.argv.slice(2);
