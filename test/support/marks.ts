@@ -1,8 +1,8 @@
-/** Locates a guard's high-water mark without going through the guard. */
+/** Finds a guard's high-water mark by sending it a stale token. */
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
 
-/** Shows the lowest token of the lock `r`, and returns the mark that refuses it, or 0. */
+/** Presents the lowest token for lock `r`, and returns the high-water mark that rejects it, or 0. */
 export async function markOf(
   show: (grant: GrantData) => Promise<unknown>,
   more: Partial<GrantData> = {},

@@ -85,7 +85,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
   });
 
-  test("two copies of Holdfast share the hook, and respect each other's opt-outs", async () => {
+  test("two copies of Holdfast share the hook, and respect each other's outside() calls", async () => {
     const { holdfast, pool, sell } = await shop.open();
     vi.resetModules();
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
