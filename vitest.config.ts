@@ -2,7 +2,10 @@ import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
 
-/** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
+/**
+ * The slowest files, which mostly wait. Without cached timings, Vitest would start some of them
+ * last and leave the other workers idle.
+ */
 const FIRST = [
   /(console|locks.run)\.slow\.test\.ts$/,
   /(primitives|conformance|conformance-file|postgres.backend|examples|fuzz)(\.slow)?\.test\.ts$/,
@@ -23,7 +26,10 @@ class LongFirst extends BaseSequencer {
   }
 }
 
-/** These tests replace modules or timers, or measure their process, so each needs one of its own. */
+/**
+ * These tests mock modules or timers, or measure their own process, so each needs a separate
+ * process.
+ */
 const ALONE = [
   'packages/etcd/test/grpc/garbage.slow.test.ts',
   'packages/etcd/src/kv/mvcc/pauses.slow.test.ts',
@@ -31,15 +37,15 @@ const ALONE = [
   // Fake timers and a mocked clock would also drive the timers that earlier files have left behind.
   'test/suites/schedules/{postgres,*.slow}.test.ts',
   'packages/holdfast/src/database/sqlite/pace.test.ts',
-  // A process warns only of its first long wait.
+  // The long-wait warning is only logged once per process.
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.slow.test.ts',
   'test/integration/round-trips.test.ts',
   'test/suites/jobs/postgres-generic.slow.test.ts',
-  // typeorm-transactional patches TypeORM for good.
+  // typeorm-transactional patches TypeORM permanently.
   'test/integration/implicit-transactions.slow.test.ts',
   'test/suites/database/implicit.slow.test.ts',
-  // The option `follow` patches `pg` for good.
+  // The `follow` option patches `pg` permanently.
   'test/integration/follow/*.test.ts',
   'test/integration/planted-functions.slow.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
@@ -48,7 +54,10 @@ const ALONE = [
   'packages/holdfast/src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];
 
-/** `npm test` leaves out the slow files, and `-w` the other packages. The option `--exclude` does not reach projects. */
+/**
+ * `npm test` excludes slow files, and `-w` excludes other packages. It's done here because
+ * `--exclude` doesn't apply to Vitest projects.
+ */
 const LEFT_OUT = process.env.HOLDFAST_TEST_EXCLUDE?.split(',').filter(Boolean) ?? [];
 
 const config: ViteUserConfig = {
@@ -56,37 +65,42 @@ const config: ViteUserConfig = {
   ssr: { resolve: { conditions: ['holdfast/source'] } },
   test: {
     pool: 'forks',
-    // Many tests wait for real servers, so two cores can run more than two.
+    // Many tests wait on real servers, so two cores can handle more than two workers.
     maxWorkers: 4,
-    // Concurrent tests hold leases in real time, and with more of them a busy machine renews too late.
-    // A file cannot change this for its worker.
+    // Concurrent tests hold leases in real time, and a busy machine would miss renewals with a
+    // higher limit. Test files can't override this setting.
     maxConcurrency: 5,
     sequence: { sequencer: LongFirst },
     setupFiles: ORDER ? ['test/experiments/as-documented/mutants/setup.ts'] : [],
     env: {
-      // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.
+      // Tests kill servers but never cut the power, so etcd can skip fsync. That halves its CPU
+      // time.
       ETCD_UNSAFE_NO_FSYNC: 'true',
-      // Tests use only their own certificates. Node.js would read these at each of a thousand starts, for 70 ms each.
+      // Tests only use their own certificates. Loading extra ones would add 70 ms to each of about
+      // a thousand process starts.
       NODE_EXTRA_CA_CERTS: '',
       HOLDFAST_TESTS_BEGAN_MS: String(Date.now()),
     },
-    // A busy machine misses the default of a second. This limit still ends before a lease with the default TTL can expire.
+    // The one-second default is too short on a busy machine. This timeout still fires before a
+    // lease with the default TTL can expire.
     expect: { poll: { timeout: 8_000 } },
     testTimeout: 60_000,
     hookTimeout: 120_000,
-    // Bundles of examples are plain JavaScript already.
+    // Bundled examples are already plain JavaScript.
     server: { deps: { external: [/\/\.cache\/bundled\//] } },
     projects: [
       {
         extends: true,
-        // Loading the modules again for each file would take a quarter of the processor time.
+        // Reloading modules for every file would use a quarter of the CPU time.
         test: {
           include: ['packages/*/{src,test}/**/*.test.ts', 'test/**/*.test.ts'],
           exclude: [...ALONE, ...LEFT_OUT],
           isolate: false,
-          // Node.js loads the modules itself. With Vite's module runner, each use of an import is the call of a getter.
+          // Let Node.js load modules natively. Vite's module runner turns every use of an import
+          // into a getter call.
           experimental: { viteModuleRunner: false, nodeLoader: false },
-          // The cores are busy already, so threads that help the garbage collector would only wait for each other.
+          // The cores are already busy, so parallel garbage collection threads would only wait for
+          // each other.
           execArgv: [...SOURCE_FLAGS, '--single-threaded-gc'],
         },
       },

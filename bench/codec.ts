@@ -147,6 +147,6 @@ async function run(context: Context): Promise<Report> {
 const show = (perSecond: number): string => `${(perSecond / 1e3).toFixed(0)}k/s`.padStart(9);
 
 export const experiment: Experiment = {
-  about: 'the message codec beside protobufjs and protobuf-es',
+  about: 'compares our message codec with protobufjs and protobuf-es',
   run,
 };

@@ -1,6 +1,6 @@
 /**
- * Measures how soon the first screen appears with 10,000 held locks, and what an open console and the summaries cost lock
- * cycles. `--backend directory|redis` selects another backend than PostgreSQL.
+ * Measures the console's initial load time with 10,000 held locks, and how much an open console and
+ * its summaries slow down locking. Uses PostgreSQL unless you pass `--backend directory|redis`.
  */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import {
@@ -22,7 +22,7 @@ const SCREEN_MS_MAX = 2_000;
 const RATE_MIN = 0.95;
 
 export const experiment: Experiment = {
-  about: 'the first screen of the console with 10,000 locks, and what an open console costs',
+  about: 'measures console load time with 10,000 locks, and the overhead of an open console',
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const backend = String(context.options.backend ?? 'postgres');
@@ -56,7 +56,7 @@ async function measure(context: Context, url: string, backend: string): Promise<
     await compare('one lock', 3_000, { isContended: true, holdMs: 1 }),
   ];
   await Promise.all(Array.from({ length: LOCKS }, (_, at) => locks.acquire(`seats/${at}`)));
-  met.push(await compare('4×1 beside 10,000 locks', 11_000));
+  met.push(await compare('4×1 with 10,000 locks', 11_000));
   met.push(
     note(`first screen, ms (≤ ${SCREEN_MS_MAX})`, await timeFirstScreen(context, url)) <=
       SCREEN_MS_MAX,

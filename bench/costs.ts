@@ -1,4 +1,7 @@
-/** What has no peer to compare with: an idle client, the delay of a scheduled run, and the size of the package and its sources. */
+/**
+ * Measures costs that have no baseline: an idle client's queries, scheduling delay, and package and
+ * source size.
+ */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,7 +19,7 @@ const IDLE_S = 10;
 const INSTALLED_MB_MAX = 5;
 
 export const experiment: Experiment = {
-  about: 'queries of an idle client, the delay of a scheduled run, and the size of the package',
+  about: 'measures idle query rate, scheduling delay, and package size',
   needs: { initdb: 'postgresql' },
   async run({ scratch }) {
     const install = ['install', '--silent', '--ignore-scripts', '--prefix', scratch, await pack()];
@@ -30,8 +33,8 @@ export const experiment: Experiment = {
       'library with dependencies, MB': Number(
         (installed.reduce((sum, path) => sum + statSync(path).size, 0) / 1e6).toFixed(2),
       ),
-      'lines of the library': countLines('packages/holdfast/src'),
-      'lines of the etcd package': countLines('packages/etcd/src'),
+      'lines of code in the library': countLines('packages/holdfast/src'),
+      'lines of code in the etcd package': countLines('packages/etcd/src'),
     };
     const meetsTargets =
       results['idle queries/s'] === 0 &&

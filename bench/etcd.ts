@@ -29,7 +29,7 @@ const THEIRS = 'etcd3';
 const HAND_OVERS = 200;
 
 export const experiment: Experiment = {
-  about: 'lock cycles on a real etcd, ours against npm etcd3, 1 and 64 at once',
+  about: 'compares locks on a real etcd with the etcd3 package, 1 and 64 at a time',
   needs: { etcd: 'etcd-server' },
   async run(context) {
     const ms = context.options.quick ? 1_000 : 4_000;
@@ -60,7 +60,7 @@ export const experiment: Experiment = {
         results[label(name, atOnce, 'cycles/s')] = Math.round(middle.perSecond);
         results[label(name, atOnce, 'median ms')] = Number(middle.medianMs.toFixed(2));
       }
-      results[`${atOnce} at once: times etcd3`] = Number(
+      results[`${atOnce} at a time: holdfast ÷ etcd3`] = Number(
         (
           results[label(OURS, atOnce, 'cycles/s')]! / results[label(THEIRS, atOnce, 'cycles/s')]!
         ).toFixed(2),
@@ -68,14 +68,14 @@ export const experiment: Experiment = {
     }
     for (const length of WAITERS) {
       const ms = await measureHandOver(url, length);
-      results[`handover with ${length} waiters, median ms`] = Number(ms.toFixed(2));
+      results[`handoff with ${length} waiters, median ms`] = Number(ms.toFixed(2));
     }
     return { ok: true, results: { etcd3: readVersion('etcd3'), ...results }, control: {} };
   },
 };
 
 function label(name: string, atOnce: number, unit: string): string {
-  return `${name}, ${atOnce} at once: ${unit}`;
+  return `${name}, ${atOnce} at a time: ${unit}`;
 }
 
 function theirs(context: Context, server: Etcd): Cycle {

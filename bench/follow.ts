@@ -1,6 +1,7 @@
 /**
- * What the option `follow` costs a statement, in processor time of Node.js: outside any work, and within. Each side has
- * a process of its own, because the hook stays. The sides alternate, and each ratio is the median of all rounds.
+ * Measures how much Node.js CPU time the `follow` option adds to a query, both inside and outside a
+ * callback. Each variant runs in its own process because the hook can't be removed. The variants
+ * take turns, and each ratio is the median across rounds.
  */
 import { fork } from 'node:child_process';
 import { resolve } from 'node:path';
@@ -21,7 +22,7 @@ export interface Sample {
 }
 
 export const experiment: Experiment = {
-  about: 'the processor time that the hook of holdfast.follow adds to a statement',
+  about: 'measures the CPU time that the `follow` option adds to each query',
   needs: { initdb: 'postgresql' },
   async run(context) {
     await using server = await startPostgres();

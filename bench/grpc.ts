@@ -1,6 +1,6 @@
 /**
- * Compares gRPC, message codec included, with @grpc/grpc-js and protobufjs: both servers under
- * h2load with a `Put` that stores nothing, and both clients on the same server.
+ * Compares our gRPC stack, including its message codec, with @grpc/grpc-js and protobufjs. The
+ * servers handle a no-op `Put` under h2load, and both clients call the same server.
  */
 import { join } from 'node:path';
 import { encodeFramed } from '../packages/etcd/src/wire/messages/codec.ts';
@@ -11,8 +11,7 @@ import { compareGrpc } from './support/compare-grpc.ts';
 const KEY = new TextEncoder().encode('bench/key/000123');
 
 export const experiment: Experiment = {
-  about:
-    'gRPC with its messages beside grpc-js and protobufjs: server under h2load, and client (--quick)',
+  about: 'compares our gRPC server and client with grpc-js and protobufjs (--quick)',
   needs: { h2load: 'nghttp2-client' },
   run: (context) =>
     compareGrpc(context, {

@@ -1,7 +1,7 @@
 /**
- * Measures the cost of each guard: a guarded write against the plain write that it replaces, one at
- * a time and 16 at once on separate resources. The guard's mark is durable even where the plain
- * write is not.
+ * Measures each guard's overhead by comparing a guarded write with the equivalent unguarded write,
+ * both sequentially and 16 at a time on separate resources. The guard stores its high-water mark
+ * durably even if the unguarded write isn't durable.
  */
 
 import { once } from 'node:events';
@@ -46,7 +46,7 @@ const TOKEN = 42;
 const GRANT = { lock: 'r', token: TOKEN };
 
 export const experiment: Experiment = {
-  about: 'a guarded against a plain write, for each guard: --guard NAME',
+  about: 'compares guarded and unguarded writes for each guard (select one with --guard NAME)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const ms = context.options.quick ? 150 : 700;
@@ -67,11 +67,11 @@ export const experiment: Experiment = {
     ]) {
       if ((context.options.guard ?? make.name) !== make.name) continue;
       for (const pair of await make(context)) {
-        results[`${pair.name}: the plain write`] = pair.against;
+        results[`${pair.name}: baseline`] = pair.against;
         for (const atOnce of AT_ONCE) {
           const [plain, guarded] = await measureInTurns([pair.plain, pair.guarded], atOnce, ms);
-          note(`${pair.name}, ${atOnce} at once: guarded/s`, guarded!);
-          note(`${pair.name}, ${atOnce} at once: × plain`, guarded! / plain!);
+          note(`${pair.name}, ${atOnce} at a time: guarded writes/s`, guarded!);
+          note(`${pair.name}, ${atOnce} at a time: throughput ÷ baseline`, guarded! / plain!);
         }
       }
     }
@@ -266,7 +266,7 @@ async function file(context: Context): Promise<Pair[]> {
   const against = 'write, sync, rename, sync';
   return [
     { name: 'file', against, plain, guarded },
-    { name: 'file, a new token each time', against, plain, guarded: newHolder },
+    { name: 'file, new token for each write', against, plain, guarded: newHolder },
   ];
 }
 
@@ -283,7 +283,7 @@ async function http(context: Context): Promise<Pair[]> {
     }),
   );
   const pair = { plain: poster(bare), guarded: poster(behind) };
-  return [{ name: 'http handler', against: 'the same handler, bare', ...pair }];
+  return [{ name: 'http handler', against: 'the same handler without a guard', ...pair }];
 }
 
 async function proxy(context: Context): Promise<Pair[]> {
@@ -295,7 +295,7 @@ async function proxy(context: Context): Promise<Pair[]> {
     const guard = await guardProxy(upstream, { marks, routes, reuseConnections });
     context.cleanup(() => guard.close());
     const guarded = poster(await listen(context, guard.server));
-    return { name, against: 'the service, directly', plain: poster(upstream), guarded };
+    return { name, against: 'calling the service directly', plain: poster(upstream), guarded };
   };
   return [await pair('http proxy', false), await pair('http proxy, `reuseConnections`', true)];
 }
@@ -348,7 +348,7 @@ async function stream(context: Context): Promise<Pair[]> {
     }),
   );
   const pair = { plain: (i: number) => direct[i]!(), guarded: (i: number) => guarded[i]!() };
-  return [{ name: 'stream', against: 'a line to the device and back', ...pair }];
+  return [{ name: 'stream', against: 'one line echoed by the device', ...pair }];
 }
 
 async function line(

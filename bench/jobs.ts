@@ -1,6 +1,7 @@
 /**
- * Compares the rate of jobs with pg-boss and Graphile Worker, on loopback. A side is *fenced* if the job ends in the
- * transaction of its work, so that a worker that was frozen cannot commit it a second time.
+ * Compares job throughput with pg-boss and Graphile Worker over loopback. A queue is *fenced* if it
+ * marks the job as completed in the handler's transaction, so a worker that froze can't commit the
+ * job a second time.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
@@ -17,9 +18,9 @@ const run = promisify(execFile);
 const JOBS = 3_000;
 const PACKAGES = ['pg', 'pg-boss', 'graphile-worker'];
 const OURS = 'Holdfast (fenced)';
-const CROWDED = 'Holdfast beside 1,000,000 finished and 100,000 waiting jobs';
+const CROWDED = 'Holdfast with 1,000,000 finished and 100,000 waiting jobs';
 const KEYS = 'Holdfast with 100 ordering keys';
-const BACKLOG = `${KEYS}, next to 100,000 jobs on one key and 100,000 delayed jobs`;
+const BACKLOG = `${KEYS}, plus a backlog of 100,000 jobs on one key and 100,000 delayed jobs`;
 const BURST = `${KEYS}, right after a burst of 100,000 jobs on one key`;
 const KEYS_RATIO_MIN = 0.4;
 const PICKUP_RATIO_MAX = 3;
@@ -48,7 +49,7 @@ type Figures = Record<'perSecond' | 'heapMb' | 'repeated' | 'pickupMs', number>;
 type Round = Record<string, Figures>;
 
 export const experiment: Experiment = {
-  about: `${JOBS.toLocaleString('en-US')} jobs, 16 at once, against pg-boss and Graphile Worker on Node.js 24`,
+  about: `compares ${JOBS.toLocaleString('en-US')} jobs, 16 at a time, with pg-boss and Graphile Worker on Node.js 24`,
   needs: { postgres: 'postgresql' },
   async run(context) {
     const results: Record<string, number | string> = await install(context.scratch);
@@ -73,14 +74,15 @@ export const experiment: Experiment = {
         note(`÷ ${title}${ratioMin ? ` (≥ ${ratioMin})` : ''}`, ratio(OURS, title)) >= ratioMin,
     );
     met.push(
-      note(`crowded ÷ empty (≥ ${CROWDED_RATIO_MIN})`, ratio(CROWDED, OURS)) >= CROWDED_RATIO_MIN,
+      note(
+        `with 1,100,000 existing jobs ÷ empty queue (≥ ${CROWDED_RATIO_MIN})`,
+        ratio(CROWDED, OURS),
+      ) >= CROWDED_RATIO_MIN,
     );
     met.push(
       note(`100 keys ÷ no key (≥ ${KEYS_RATIO_MIN})`, ratio(KEYS, OURS)) >= KEYS_RATIO_MIN,
-      note(
-        `100 keys next to a backlog ÷ 100 keys (≥ ${CROWDED_RATIO_MIN})`,
-        ratio(BACKLOG, KEYS),
-      ) >= CROWDED_RATIO_MIN,
+      note(`100 keys with a backlog ÷ 100 keys (≥ ${CROWDED_RATIO_MIN})`, ratio(BACKLOG, KEYS)) >=
+        CROWDED_RATIO_MIN,
     );
     note('100 keys after a burst ÷ 100 keys', ratio(BURST, KEYS));
     for (const { title } of PICKUPS)

@@ -1,7 +1,7 @@
 /**
- * Compares durable lock cycles (acquire and release) on a directory and through our client
- * and server with redlock on one Redis that syncs every write. Also measures the handover time in
- * long queues, and a program that takes one lock and exits.
+ * Measures durable lock cycles (acquire and release) on the directory backend and through our
+ * server. The baseline is redlock on a single Redis that syncs every write. Also measures handoff
+ * time in long queues, and a program that acquires one lock and exits.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -33,7 +33,8 @@ interface Redlock {
 }
 
 export const experiment: Experiment = {
-  about: 'lock cycles, embedded and served, beside redlock on a syncing Redis; handover in a queue',
+  about:
+    'compares the directory backend and Holdfast server with redlock on a Redis that syncs every write',
   needs: { 'redis-server': 'redis-server' },
   async run(context: Context): Promise<Report> {
     const ms = context.options.quick === true ? 2_000 : 8_000;
@@ -55,11 +56,11 @@ export const experiment: Experiment = {
     for (const outstanding of OUTSTANDING) {
       const [ours, through, theirs] = await inTurns(outstanding, ms, contenders);
       record(results, outstanding, ours!);
-      record(results, outstanding, through!, 'through our server: ');
+      record(results, outstanding, through!, 'Holdfast server: ');
       record(control, outstanding, theirs!);
       const format = ({ perSecond, medianMs }: Measured): string => `${perSecond} (${medianMs} ms)`;
       context.log(
-        `${outstanding} at once, cycles/s (median): ${format(ours!)}, through our server ${format(through!)}, redlock ${format(theirs!)}`,
+        `${outstanding} at a time, cycles/s (median): ${format(ours!)}, through our server ${format(through!)}, redlock ${format(theirs!)}`,
       );
     }
     const handovers = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
@@ -68,8 +69,8 @@ export const experiment: Experiment = {
     }
     for (const [length, times] of handovers) {
       const medianMs = quantile(times, 0.5);
-      results[`handover with ${length} waiters, median ms`] = medianMs;
-      context.log(`handover with ${length} waiters: median ${medianMs} ms`);
+      results[`handoff with ${length} waiters, median ms`] = medianMs;
+      context.log(`handoff with ${length} waiters: median ${medianMs} ms`);
     }
     return verdict(
       results,
@@ -87,15 +88,15 @@ function verdict(
   const ratio = (name: string): number =>
     Number((Number(results[name]) / Number(control[name])).toFixed(2));
   const of = (length: number): number =>
-    Number(results[`handover with ${length} waiters, median ms`]);
+    Number(results[`handoff with ${length} waiters, median ms`]);
   const ratios = {
-    'throughput against redlock, 64 at once': ratio('cycles/s, 64 at once'),
-    'median latency against redlock, 1 at a time': ratio('median ms, 1 at once'),
-    'handover, 1,000 waiters against 8': Number((of(1_000) / of(8)).toFixed(2)),
-    'throughput through our server against redlock, 64 at once': Number(
+    'throughput ÷ redlock, 64 at a time': ratio('cycles/s, 64 at a time'),
+    'median latency ÷ redlock, 1 at a time': ratio('median ms, 1 at a time'),
+    'handoff time, 1,000 waiters ÷ 8 waiters': Number((of(1_000) / of(8)).toFixed(2)),
+    'Holdfast server throughput ÷ redlock, 64 at a time': Number(
       (
-        Number(results['through our server: cycles/s, 64 at once']) /
-        Number(control['cycles/s, 64 at once'])
+        Number(results['Holdfast server: cycles/s, 64 at a time']) /
+        Number(control['cycles/s, 64 at a time'])
       ).toFixed(2),
     ),
   };
@@ -104,11 +105,11 @@ function verdict(
     results: {
       ...results,
       ...ratios,
-      'one lock and exit, CPU ms above bare Node': Math.round(oursMs),
-      'one lock and exit, CPU against proper-lockfile 4.1.2': Number(
+      'acquire one lock and exit, CPU ms beyond Node.js startup': Math.round(oursMs),
+      'acquire one lock and exit, CPU time ÷ proper-lockfile 4.1.2': Number(
         (oursMs / theirsMs).toFixed(2),
       ),
-      'one lock and exit, bytes left on disk (must be 2 MB or less)': leftBytes,
+      'acquire one lock and exit, bytes left on disk (must be 2 MB or less)': leftBytes,
     },
     control: { what: 'redlock 4.2.0, ioredis, Redis with appendfsync always', ...control },
   };
@@ -192,9 +193,9 @@ function record(
   measurement: Measured,
   prefix = '',
 ): void {
-  into[`${prefix}cycles/s, ${outstanding} at once`] = measurement.perSecond;
-  into[`${prefix}median ms, ${outstanding} at once`] = measurement.medianMs;
-  into[`${prefix}p99 ms, ${outstanding} at once`] = measurement.p99Ms;
+  into[`${prefix}cycles/s, ${outstanding} at a time`] = measurement.perSecond;
+  into[`${prefix}median ms, ${outstanding} at a time`] = measurement.medianMs;
+  into[`${prefix}p99 ms, ${outstanding} at a time`] = measurement.p99Ms;
 }
 
 /**

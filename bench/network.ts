@@ -1,7 +1,7 @@
 /**
- * Compares calls with what a user would write instead, with a round trip of 1 ms before each server. On loopback a
- * benchmark measures processor time, but across a network users wait for round trips.
- * `--only with-lock,mysql` selects entries of network/calls.ts.
+ * Compares Holdfast calls with what a user would otherwise write, adding 1 ms of latency to each
+ * server. Loopback benchmarks mostly measure CPU time, but on a real network, round trips dominate.
+ * Pass `--only with-lock,mysql` to select entries from network/calls.ts.
  */
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
@@ -31,7 +31,7 @@ interface Bench {
 
 export const experiment: Experiment = {
   about:
-    '`withLock`, jobs and leases against the same by hand, with a round trip of 1 ms to each server',
+    'compares `withLock`, jobs, and leases with their baselines, with 1 ms of added network latency',
   savedAs: HAS_TARGETS ? 'network' : 'network.older-node',
   needs: {
     postgres: 'postgresql',

@@ -44,7 +44,7 @@ const COMPARISONS: readonly Comparison[] = [
 
 export const experiment: Experiment = {
   about:
-    '`withLock` against advisory locks, and leases against a lease row, also through PgBouncer',
+    'compares `withLock` with advisory locks and leases with a lease row, directly and via PgBouncer',
   needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const server = await startPostgres({ settings: { shared_buffers: '128MB' } });
@@ -72,7 +72,7 @@ export const experiment: Experiment = {
       }
     }
 
-    note('hand-over, 1,000 ÷ 8', await clients.compareQueues(server.url, note));
+    note('handoff time, 1,000 waiters ÷ 8 waiters', await clients.compareQueues(server.url, note));
     return { ok: true, results, control: {} };
   },
 };

@@ -25,7 +25,7 @@ const ROUND_MS = 1_300;
 
 export const experiment: Experiment = {
   about:
-    'locks on Redis, against redlock and redis-semaphore, and the cost of waiting for a replica',
+    'compares locks with redlock and redis-semaphore, and measures the cost of waiting for a replica',
   needs: { 'redis-server': 'redis-server' },
   async run(context) {
     await using server = await startRedis();

@@ -1,9 +1,10 @@
 /**
- * Compares our server with Debian's etcd on the same disk in the same run. With TLS and a login: transactions, reads and
- * lists. Without: puts and reads at three loads, lease renewals, watch fan-out, live leases, memory, and a restart.
- * `--part secured` runs only the first part.
+ * Compares our server with Debian's etcd on the same disk. The first part measures transactions,
+ * reads, and lists with TLS and authentication (`--part secured` runs only this part). The second
+ * runs without them, and measures puts and reads at three load levels, lease renewals, watch
+ * fan-out, live leases, memory use, and restart time.
  *
- * Each server is a separate process with default settings. Results are ratios within one run.
+ * Each server runs in its own process with default settings. Results are ratios within one run.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -53,7 +54,7 @@ const WATCH_STREAMS = 10;
 const TURNS = 3;
 
 export const experiment: Experiment = {
-  about: 'puts, reads, renewals and watch fan-out beside etcd',
+  about: 'compares the Holdfast server with etcd on puts, reads, lease renewals, and watch fan-out',
   needs: { etcd: 'etcd-server', h2load: 'nghttp2-client', openssl: 'openssl' },
   run,
 };
@@ -94,7 +95,11 @@ async function secured(context: Context, results: MutableResults): Promise<void>
       inTurns(context, targets, { ...load, connections: 1 }, figure),
     );
   compare('Range/s 1x64', { method: KVService.Range, request: RANGE, streams: 64 }, 'perSecond');
-  compare('CPU ms for a list', { method: KVService.Range, request: LIST, streams: 1 }, 'cpuMs');
+  compare(
+    'CPU ms per list request',
+    { method: KVService.Range, request: LIST, streams: 1 },
+    'cpuMs',
+  );
   compare('Txn/s 1x64', { method: KVService.Txn, request: TXN, streams: 64 }, 'perSecond');
   await Promise.all([etcd.stop(), holdfast.stop()]);
 }
@@ -193,7 +198,7 @@ async function leases(
   const result = await liveLeases(ours.port, count, context.long ? 300 : 12);
   results['live leases'] = count;
   results['renewals of live leases'] = result.renewals;
-  results['false expiries (must 0)'] = result.falseExpiries;
+  results['leases that wrongly expired (must be 0)'] = result.falseExpiries;
   results['renewals the client sent too late to count'] = result.sentLate;
   results['a lease without renewals expired'] = result.unrenewedExpired;
   if (result.falseExpiries > 0 || !result.unrenewedExpired) misses.push('live leases');
@@ -212,10 +217,10 @@ async function footprint(
   await fill(etcd.port, keys);
   const [ours, other] = [resident(holdfast.pid), resident(etcd.pid)];
   results.keys = keys;
-  results['resident: holdfast, MB'] = ours.megabytes;
-  results['resident without mapped files: holdfast, MB'] = ours.ownMegabytes;
-  results['resident: etcd, MB'] = other.megabytes;
-  results['resident without mapped files: etcd, MB'] = other.ownMegabytes;
+  results['resident memory: holdfast, MB'] = ours.megabytes;
+  results['resident memory excluding mapped files: holdfast, MB'] = ours.ownMegabytes;
+  results['resident memory: etcd, MB'] = other.megabytes;
+  results['resident memory excluding mapped files: etcd, MB'] = other.ownMegabytes;
   // With few keys the memory of the runtimes dominates, so the comparison counts only in the long
   // form.
   if (context.long && ours.megabytes > other.megabytes / 2) misses.push('resident memory');
@@ -224,14 +229,16 @@ async function footprint(
   const again = await startHoldfast(holdfast.directory);
   context.cleanup(() => again.stop());
   const restartMs = Math.round(systemClock.now() - from - again.builtInMs);
-  results['restart to ready, ms, start of Node.js included (must 2000)'] = restartMs;
+  results['restart time including Node.js startup, ms (limit: 2,000)'] = restartMs;
   if (restartMs > RESTART_MS_MUST) misses.push('restart');
   context.log(
     `${keys} keys: ${ours.megabytes} MB : ${other.megabytes} MB; restart ${restartMs} ms`,
   );
 }
 
-/** Opens ten streams with 64 renewals under way on each; every answer triggers the next renewal. */
+/**
+ * Opens ten streams with 64 renewals in flight on each. Every response triggers the next renewal.
+ */
 async function renewals(target: Target, seconds: number): Promise<number> {
   const clients = Array.from({ length: 10 }, () => new GrpcClient({ port: target.port }));
   let answered = 0;

@@ -1,6 +1,6 @@
 /**
- * Counts the frames of the simulator's page in Chromium while it plays its first run, and runs of 16 members. The control is the
- * page at rest.
+ * Measures the simulator's frame rate in Chromium while it plays its initial run and runs with 16
+ * members. The control is the idle page.
  */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { openSimulator, SIMULATOR } from '../test/experiments/as-documented/simulator/browser.ts';
@@ -25,7 +25,7 @@ const COUNT_FRAMES = `(async () => {
 })()`;
 
 export const experiment: Experiment = {
-  about: 'frames a second of the simulator with up to 16 members',
+  about: "measures the simulator's frame rate with up to 16 members",
   needs: { chromium: 'chromium' },
   run,
 };

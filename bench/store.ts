@@ -18,7 +18,7 @@ const KEYS = 1_000;
 const PUTS_PER_LOAD = 100;
 
 export const experiment: Experiment = {
-  about: 'the embedded store: durable puts, reads, ranges, a million keys; beside a plain file',
+  about: "measures the embedded store's puts, reads, and range scans with up to a million keys",
   run,
 };
 
@@ -45,7 +45,7 @@ async function run(context: Context): Promise<Report> {
     results: {
       ...small,
       ...Object.fromEntries(Object.entries(large).map(([k, v]) => [`many keys: ${k}`, v])),
-      'many keys: puts/s against few keys': Number((after / before).toFixed(2)),
+      'puts/s, many keys ÷ few keys': Number((after / before).toFixed(2)),
     },
     control: { what: 'a plain file, one write and one sync for all waiting puts', ...control },
   };

@@ -1,7 +1,7 @@
 /**
- * Compares the HTTP/2 transport with node:http2 and grpc-js: an echo of a small gRPC-shaped call
- * under h2load, each server in its own process, and our client against the client of grpc-js on the
- * same server.
+ * Compares our HTTP/2 transport with node:http2 and grpc-js. Each server runs in its own process
+ * and echoes a small gRPC-style call under h2load. Our client and the grpc-js client are measured
+ * against the same server.
  */
 import { join } from 'node:path';
 import type { Experiment } from '../scripts/experiment.ts';
@@ -9,7 +9,7 @@ import { compareGrpc } from './support/compare-grpc.ts';
 
 export const experiment: Experiment = {
   about:
-    'our HTTP/2 beside node:http2 and grpc-js under h2load, and our client beside grpc-js (--quick)',
+    'compares our HTTP/2 server with node:http2 and grpc-js, and our client with grpc-js (--quick)',
   needs: { h2load: 'nghttp2-client' },
   run: (context) =>
     compareGrpc(context, {

@@ -1,4 +1,7 @@
-/** Measures a certified grant with four witness processes, the check of a signed request, and commits. All figures are medians. */
+/**
+ * Measures acquiring a lock with four witness processes, verifying a signed request, and committing
+ * metadata. All results are medians.
+ */
 
 import { systemClock } from '../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../packages/holdfast/src/client/client.ts';
@@ -15,23 +18,26 @@ const BODY = Buffer.alloc(1_000);
 
 export const experiment: Experiment = {
   about:
-    'a certified grant with four witnesses, the check of a signed use, and commits of metadata',
+    'measures acquiring a lock with four witnesses, verifying a signed request, and committing metadata',
   async run(context) {
     const results: Record<string, number> = {};
     const note = noteIn(results, context);
     const list = await measureAdmission(context, false);
-    note('list: a grant, ms', list.grantMs);
-    note('list: a signed use, ms', list.checkMs);
-    note('list: the first use of a certificate, ms', list.firstCheckMs);
+    note('signature list: acquire a lock, ms', list.grantMs);
+    note('signature list: verify a signed request, ms', list.checkMs);
+    note('signature list: verify the first request with a new certificate, ms', list.firstCheckMs);
     const threshold = await measureAdmission(context, true);
-    note('threshold: a grant, ms', threshold.grantMs);
-    note('threshold: a signed use, ms', threshold.checkMs);
-    note('threshold: the first use of a certificate, ms', threshold.firstCheckMs);
+    note('threshold signature: acquire a lock, ms', threshold.grantMs);
+    note('threshold signature: verify a signed request, ms', threshold.checkMs);
+    note(
+      'threshold signature: verify the first request with a new certificate, ms',
+      threshold.firstCheckMs,
+    );
     const { smallMs, largeMs, startMs } = await measureCommits(context);
-    note('a commit to 1,000 files, ms', smallMs);
-    note('a commit to 100,000 files, ms', largeMs);
-    note('commits: 100,000 against 1,000 files', largeMs / smallMs);
-    note('one start of a sequencer with 100,000 files, ms', startMs);
+    note('commit to a tree with 1,000 files, ms', smallMs);
+    note('commit to a tree with 100,000 files, ms', largeMs);
+    note('commit time, 100,000 files ÷ 1,000 files', largeMs / smallMs);
+    note('sequencer startup with 100,000 files, ms', startMs);
     return { ok: true, results, control: {} };
   },
 };

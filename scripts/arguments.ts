@@ -1,7 +1,4 @@
-/**
- * Parses command lines such as `NAME --long --guard redis` into words and options. The value of an
- * option is the next word.
- */
+/** Parses a command line such as `NAME --long --guard redis` into positional words and options. */
 import { parseArgs } from 'node:util';
 
 export interface Arguments {
@@ -9,11 +6,12 @@ export interface Arguments {
   readonly options: Readonly<Record<string, string | true>>;
 }
 
-/** Options that never take a value, so the following word is not theirs. */
+/** Boolean flags, which never consume the next word. */
 const FLAGS = new Set(['long', 'quick', 'json', 'list', 'all', 'save']);
 
 export function parseArguments(args: readonly string[]): Arguments {
-  // Each experiment has options of its own. So an option takes a value if a bare word follows it.
+  // Each experiment defines its own options, so assume that an option takes a value if a bare word
+  // follows it.
   const takesValue = (arg: string, at: number): boolean =>
     arg.startsWith('--') && !FLAGS.has(arg.slice(2)) && !(args[at + 1] ?? '--').startsWith('--');
   const options = Object.fromEntries(

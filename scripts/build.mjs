@@ -1,6 +1,6 @@
 /**
- * `npm run build`: writes a clean `dist/`, with types by the compiler and one bundle for each entry
- * point. `--interface` then writes the report of the public interface.
+ * `npm run build` writes a clean `dist/` with type declarations and one bundle per entry point.
+ * With `--interface`, it also updates the public API reports.
  */
 
 import { reportInterface } from './interface.mjs';

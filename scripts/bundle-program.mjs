@@ -1,4 +1,7 @@
-/** `node bundle-program.mjs SOURCE ENTRY`: writes a bundle for bundled.ts, with the sources of our packages in it. */
+/**
+ * `node bundle-program.mjs SOURCE ENTRY` bundles a program together with our packages' sources.
+ * Used by bundled.ts.
+ */
 import {
   mkdirSync,
   readdirSync,
@@ -39,7 +42,7 @@ const { outputFiles } = await build({
   outExtension: { '.js': '.mjs' },
   write: false,
   bundle: true,
-  // As in the package: a process loads only what its command needs.
+  // Split the code like the published package, so a process only loads what its command needs.
   splitting: true,
   platform: 'node',
   format: 'esm',
@@ -55,7 +58,7 @@ for (const file of outputFiles.sort((a, b) => isEntry(a) - isEntry(b))) {
 }
 removeOld();
 
-/** Other processes may run or make the same bundle at this moment. */
+/** Writes atomically, because other processes may be running or building the same bundle. */
 function replace(path, contents) {
   const own = `${path}.${process.pid}`;
   mkdirSync(FOLDER, { recursive: true });
@@ -63,7 +66,7 @@ function replace(path, contents) {
   renameSync(own, path);
 }
 
-/** The names of shared parts contain a hash, so parts of earlier sources stay behind. */
+/** Chunk names contain a hash, so chunks from earlier builds would otherwise pile up. */
 function removeOld() {
   for (const name of readdirSync(FOLDER)) {
     const path = join(FOLDER, name);

@@ -1,7 +1,6 @@
 /**
- * Bundles a package into one file for each entry point, with chunks for shared code. Node.js
- * needs more than a millisecond for each file, so this makes `import 'holdfast'` three times as
- * fast.
+ * Bundles a package into one file per entry point, plus chunks for shared code. Node.js spends over
+ * a millisecond on each file it loads, so bundling makes `import 'holdfast'` three times as fast.
  */
 
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -9,8 +8,9 @@ import { writeCommonJs } from './commonjs.mjs';
 import { LIBRARY } from './workspaces.mjs';
 
 /**
- * The bundlers of applications would leave the console's files behind, so their text becomes a module. That is CommonJS,
- * which both forms of the package can load. The files must have been built.
+ * Embeds the console's assets in a module, because an application's bundler wouldn't copy loose
+ * files. The module is CommonJS so that both the ESM and CommonJS builds can load it. The console
+ * must be built first.
  */
 const embedConsole = {
   name: 'embed-console',
@@ -26,7 +26,7 @@ const embedConsole = {
         `exports.readAsset = async (file) => (${JSON.stringify(Object.fromEntries(files))})[file];`,
       );
     });
-    // Several entry points serve the console, so the importer is one of the shared parts.
+    // Several entry points serve the console, so the import comes from a shared chunk.
     onResolve({ filter: /^\.\/assets\.ts$/ }, () => ({
       path: './console-assets.cjs',
       external: true,
@@ -35,8 +35,9 @@ const embedConsole = {
 };
 
 /**
- * esbuild makes one file for each set of entry points that share code, so a lock on a directory would load fifty. If every
- * file imports what that lock needs, all of it has the same set, and becomes one file.
+ * esbuild creates a chunk for each combination of entry points that share code, so acquiring a lock
+ * on the directory backend would load fifty files. Making every file import that core code
+ * collapses it into one chunk.
  */
 const CORE = 'holdfast-core';
 const keepCoreTogether = {
@@ -55,9 +56,9 @@ const keepCoreTogether = {
 };
 
 /**
- * `schedule` checks its expression at once, so it cannot wait for an import. The cron parser becomes a function in the
- * bundle instead, which is compiled and run when an expression is first used. With `require`, esbuild would wrap every
- * module of the core in a function, which Node.js then parses twice.
+ * Loads the cron parser lazily. `schedule` validates its expression synchronously, which rules out
+ * `import()`, so the parser is inlined as a function that's compiled on first use. Using `require`
+ * would make esbuild wrap every core module in a function, which Node.js then parses twice.
  */
 const embedCronParser = {
   name: 'embed-cron-parser',
@@ -78,7 +79,7 @@ const embedCronParser = {
   },
 };
 
-/** Resolves with undefined, or with the errors. */
+/** Resolves to the error output, or `undefined` on success. */
 export async function bundle({ folder, manifest, entryPoints }) {
   const sources = entryPoints.map(({ source }) => source);
   const commands = Object.values(manifest.bin ?? {}).map((path) =>

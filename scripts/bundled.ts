@@ -1,6 +1,6 @@
 /**
- * Bundles TypeScript files, for programs that are started many times. A bundle starts in a third of the time that its
- * sources need.
+ * Bundles TypeScript programs that are launched many times. A bundle starts three times as fast as
+ * its sources.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -13,8 +13,9 @@ const FOLDER = join(ROOT, '.cache/bundled');
 const bundles = new Map<string, string>();
 
 /**
- * Returns the path of the bundle of a file, which is given from the root of the repository. Each
- * process makes a bundle once, so that it is never older than the sources. The processes of one test run share it.
+ * Bundles a file (given relative to the repository root) and returns the bundle's path. Each
+ * process rebuilds the bundle once so that it's never stale, except that processes in the same test
+ * run share a build.
  */
 export function bundled(path: string): string {
   const present = bundles.get(path);
@@ -23,7 +24,7 @@ export function bundled(path: string): string {
   const entry = join(FOLDER, `${name}.mjs`);
   const madeAtMs = statSync(entry, { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (madeAtMs > Number(process.env.HOLDFAST_TESTS_BEGAN_MS)) return entry;
-  // Plugins of esbuild need its asynchronous interface, so another process does the work.
+  // esbuild plugins require the async API, so build in a child process to stay synchronous.
   execFileSync(process.execPath, [
     join(ROOT, 'scripts/bundle-program.mjs'),
     join(ROOT, path),

@@ -1,9 +1,12 @@
-/** Finds the programs of `npm run prove`, `bench` and `example`. The name of a file is the name of its program. */
+/**
+ * Finds the programs for `npm run prove`, `bench`, and `example`. Each program is named after its
+ * file.
+ */
 import { readdirSync } from 'node:fs';
 import { basename, extname } from 'node:path';
 import type { Story } from './experiment.ts';
 
-/** By kind: the folders, and the name that their files export. */
+/** For each kind of program, the folders to search and the export to load. */
 export const KINDS = {
   prove: {
     folders: [
@@ -21,7 +24,7 @@ export type Kind = keyof typeof KINDS;
 export interface Entry {
   readonly name: string;
   readonly folder: string;
-  /** The name of the folder. For an experiment, that is the promise which it tries to break. */
+  /** The folder name. Experiments are grouped by the guarantee that they try to break. */
   readonly group: string;
 }
 
@@ -52,6 +55,6 @@ export async function load(kind: Kind, name: string): Promise<Story> {
   const url = new URL(`../${folder}/${name}${extname(import.meta.url)}`, import.meta.url);
   const module = (await import(url.href)) as Record<string, Story | undefined>;
   const found = module[exported];
-  if (!found) throw new Error(`${folder}/${name}.ts exports no \`${exported}\``);
+  if (!found) throw new Error(`${folder}/${name}.ts must export \`${exported}\`.`);
   return found;
 }

@@ -1,7 +1,4 @@
-/**
- * The checks that run besides the tests: format and lint, unused code, types, the build, and the
- * package made from it.
- */
+/** Checks formatting, lint rules, unused code, types, the build, and the resulting package. */
 
 import { checkConsumer } from './consumer.mjs';
 import { reportInterface } from './interface.mjs';
@@ -9,7 +6,7 @@ import { pack } from './packed.mjs';
 import { tool } from './tool.mjs';
 import { PUBLISHED } from './workspaces.mjs';
 
-/** By name: the check, which resolves with undefined or with its error output. */
+/** Each check resolves to its error output, or `undefined` on success. */
 const SOURCE_CHECKS = {
   'format and lint': () => tool('biome', 'ci', '--colors=off', '.'),
   'unused code': () => tool('knip', '--no-progress'),
@@ -26,8 +23,8 @@ const PACKAGE_CHECKS = {
 };
 
 /**
- * Runs all checks, even after a failure, and resolves with the numbers of passed and failed ones. The
- * checks of the sources run beside those of the package.
+ * Runs every check, even after a failure, and returns how many passed and failed. Source checks run
+ * in parallel with package checks.
  */
 export async function runChecks() {
   const results = await Promise.all([SOURCE_CHECKS, PACKAGE_CHECKS].map(inTurn));

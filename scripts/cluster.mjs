@@ -1,4 +1,6 @@
-/** `npm run cluster`: runs three etcd members on this machine, for the examples that need a majority. */
+/**
+ * `npm run cluster` starts a local three-member etcd cluster for the examples that need a quorum.
+ */
 import { ensureInstalled } from './setup.mjs';
 import { runSource } from './source.mjs';
 

@@ -1,6 +1,7 @@
 /**
- * Writes a CommonJS copy of each bundled file that an entry point reaches, for Jest, whose `require` cannot load ES modules.
- * Node.js itself takes the ES modules also for `require` (the condition `module-sync`), so an application never has two copies.
+ * Writes a CommonJS copy of every bundled file that's reachable from an entry point, because Jest's
+ * `require` can't load ES modules. Node.js itself uses the ES modules even for `require` (through
+ * the `module-sync` condition), so an application never loads two copies.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
@@ -16,20 +17,20 @@ export async function writeCommonJs({ entryPoints }) {
     const { code } = await transform(readFileSync(`${file}.js`, 'utf8'), {
       format: 'cjs',
       target: 'node20.19',
-      // Jest also refuses `import()`.
+      // Jest doesn't support `import()` either.
       supported: { 'dynamic-import': false },
-      // Names stay, for stack traces.
+      // Keep names so that stack traces stay readable.
       minifyWhitespace: true,
       logLevel: 'error',
     });
     for (const [, path] of code.matchAll(OWN_IMPORT)) reached.add(join(dirname(file), path));
-    // Tools that read exports without running the file find a default export only in this form.
+    // Tools that detect exports statically only recognize a default export in this form.
     const hint = code.includes('default:()=>') ? '0&&(exports.__esModule=exports.default=0);' : '';
     writeFileSync(`${file}.cjs`, `'use strict';${code.replace(OWN_IMPORT, '$1.cjs')}${hint}`);
   }
 }
 
-/** Both forms share their declarations, so that a class of one is a class of the other. */
+/** The ESM and CommonJS builds share declarations, so their class types are interchangeable. */
 function writeTypes(entry) {
   const from = `from './${basename(entry)}.js';\n`;
   const hasDefault = /\bas default\b|export default/.test(readFileSync(`${entry}.d.ts`, 'utf8'));

@@ -1,6 +1,5 @@
 /**
- * Compiles the benchmarks and their imports into `.cache/bench`, with the folder structure of the
- * repository.
+ * Compiles the benchmarks and their imports into `.cache/bench`, mirroring the repository's layout.
  */
 
 import {

@@ -1,7 +1,8 @@
 /**
- * Completes `package-lock.json` after `npm install`. npm omits optional packages that it could not
- * look up, and `npm ci` then rejects the file on every machine. Such packages contain a binary for
- * another platform. Their names state the platform, which is all that the entry needs.
+ * Fills in missing `package-lock.json` entries after `npm install`. npm omits optional packages
+ * that it couldn't look up, which makes `npm ci` reject the lockfile on every machine. These
+ * packages are binaries for other platforms, and their names tell us the platform, which is all
+ * that an entry needs.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
@@ -29,7 +30,7 @@ function complete(lock) {
   for (const { name, version, dev } of missingOptional(lock)) {
     const system = /-(android|darwin|freebsd|linux|win32)-(arm64|arm|ia32|x64)(-musl)?$/.exec(name);
     if (!system || !/^\d/.test(version))
-      throw new Error(`cannot derive the platform of ${name} from its name`);
+      throw new Error(`Can't determine the platform from the package name ${name}.`);
     const [, os, cpu, musl] = system;
     rest[`node_modules/${name}`] = {
       version,

@@ -1,6 +1,7 @@
 /**
- * Builds the web console into `packages/console/dist`, and the page of the simulator into `packages/console/dist/simulator`, which any server for
- * static files can host. Neither sends requests to other origins.
+ * Builds the web console into `packages/console/dist`, and the simulator into
+ * `packages/console/dist/simulator`. The simulator can be hosted on any static file server. Neither
+ * makes cross-origin requests.
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,7 +9,7 @@ import { tool } from './tool.mjs';
 
 const FROM = 'packages/console/src';
 
-/** Resolves with undefined, or with the error output. */
+/** Resolves to the error output, or `undefined` on success. */
 export async function buildConsole(to = 'packages/console/dist') {
   const error =
     (await bundle('main.tsx', join(to, 'console.js'), 'esm')) ??
@@ -29,7 +30,8 @@ function bundle(from, to, format) {
     join(FROM, from),
     `--outfile=${to}`,
     ...['--bundle', '--minify', '--log-level=warning', '--jsx=automatic'],
-    // The console uses pure parts of the packages. Their entry points also name code for Node.js, which the bundler drops.
+    // The console only uses pure code from our packages. Their entry points also export
+    // Node.js-specific code, which gets tree-shaken.
     ...[
       '--conditions=holdfast/source',
       '--external:node:*',

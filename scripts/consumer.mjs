@@ -1,7 +1,7 @@
 /**
- * Tests the package as a user installs it. It is packed, installed into an empty project, imported
- * and required; a lock and a schedule with a command run; its server shows the console; and its types resolve under both common
- * module resolutions.
+ * Smoke-tests the packed package in an empty project. Checks that it loads with both `import` and
+ * `require`, that a lock and a scheduled command run, that the server serves the console, and that
+ * the types resolve in both common module resolution modes.
  */
 
 import { spawnSync } from 'node:child_process';
@@ -15,7 +15,7 @@ const STEP_MS_MAX = 300_000;
 const COMMAND = 'node_modules/holdfast/dist/cli/main.js';
 const RESOLUTIONS = ['nodenext', 'bundler'];
 
-/** Resolves with undefined, or with the error output. */
+/** Resolves to the error output, or `undefined` on success. */
 export async function checkConsumer() {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-consumer-'));
   try {
@@ -66,7 +66,7 @@ function writeProject(folder, entries) {
     'one-copy.cjs',
     `import('holdfast').then(({ LockClient }) => require('node:assert').equal(LockClient, require('holdfast').LockClient));`,
   );
-  // The hook sees imports, and the cache has what was required.
+  // The hook catches `import`, and the module cache reveals anything loaded with `require`.
   file(
     'no-packages.mjs',
     `export function resolve(name, context, next) {`,
@@ -107,7 +107,7 @@ function writeProject(folder, entries) {
     'group all 1 a',
     'quorum all',
   );
-  // The declarations of this file must name types that it does not import.
+  // Emitting declarations for this file forces TypeScript to name types that it doesn't import.
   file(
     'inferred.ts',
     `import { followQueries } from 'holdfast/follow';`,
@@ -146,7 +146,7 @@ function typeCheck(resolution, file) {
   return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, file];
 }
 
-/** Runs Node.js with the arguments. Returns undefined, or the error output. */
+/** Runs Node.js and returns the error output, or `undefined` on success. */
 function run(folder, args) {
   const options = { cwd: folder, encoding: 'utf8', timeout: STEP_MS_MAX };
   const { status, stdout, stderr, error } = spawnSync(process.execPath, args, options);

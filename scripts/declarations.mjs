@@ -1,4 +1,4 @@
-/** Writes the types of the packages: only the declarations that their entry points reach. */
+/** Writes each package's type declarations, keeping only those reachable from an entry point. */
 
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
@@ -8,7 +8,7 @@ import { ENTRY_POINTS } from './workspaces.mjs';
 const ALL = join('.cache', 'declarations');
 const IMPORT = /(?:from |import[ (])['"](\.[^'"]*)\.ts['"]/g;
 
-/** Resolves with undefined, or with the error output. */
+/** Resolves to the error output, or `undefined` on success. */
 export async function buildDeclarations() {
   rmSync(ALL, { recursive: true, force: true });
   const error = await tool('tsc', '-p', 'tsconfig.build.json');

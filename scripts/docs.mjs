@@ -1,4 +1,4 @@
-/** `npm run docs`: writes the documents that are generated from the sources. */
+/** `npm run docs` regenerates the documentation that's derived from source code. */
 import { ensureInstalled } from './setup.mjs';
 import { runSource } from './source.mjs';
 

@@ -1,4 +1,4 @@
-/** Generates documents from the sources, so that they stay current: path → generator. */
+/** Maps the path of each generated document to the function that generates it. */
 import { BENCHMARK_DOCUMENTS } from './benchmarks/pages.ts';
 import { GENERATED } from './markdown.ts';
 import { describeCommands, describeEntryPoints, describeErrors } from './reference.ts';

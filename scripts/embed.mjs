@@ -1,11 +1,12 @@
-// Bundlers leave behind files that a program reads at run time. So each folder of `src/` with .sql or .lua files gets a
-// module `gen/sources.ts` with their text. `npm run generate` writes these modules, and a test checks them.
+// Embeds each folder's .sql and .lua files in a `gen/sources.ts` module, because bundlers don't
+// copy files that are read at runtime. `npm run generate` writes these modules, and a test checks
+// that they're up to date.
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 const SOURCE = join(import.meta.dirname, '../packages/holdfast/src');
 
-/** Returns the text of each module by its path. */
+/** Returns each module's contents, keyed by path. */
 export function embeddedModules() {
   const files = readdirSync(SOURCE, { recursive: true })
     .filter((path) => /\.(sql|lua)$/.test(path))

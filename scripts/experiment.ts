@@ -1,22 +1,19 @@
 /**
- * The interface of the programs that `npm run prove` and `npm run bench` run. Each is a file that exports
- * `experiment`, in one of the folders of catalog.ts.
+ * Types for the programs behind `npm run prove` and `npm run bench`. Each program is a file that
+ * exports `experiment` and lives in a folder listed in catalog.ts.
  */
 export interface Context {
-  /** Selects the long form. The short form takes a few minutes at most. */
+  /** Whether to run the long version. The short version takes a few minutes at most. */
   readonly long: boolean;
-  /** Further options of the command line: `--guard redis` is `{ guard: 'redis' }`. */
+  /** Additional command-line options. For example, `--guard redis` becomes `{ guard: 'redis' }`. */
   readonly options: Readonly<Record<string, string | true>>;
-  /** A fresh directory, removed afterwards. */
+  /** A fresh directory that's removed after the run. */
   readonly scratch: string;
-  /** The seed for random choices. It is printed; `--seed` repeats a run. */
+  /** The random seed. It's printed so that you can rerun with `--seed`. */
   readonly seed: number;
-  /** Prints a line for the reader. */
+  /** Prints a progress message. */
   log(line: string): void;
-  /**
-   * Registers a function that runs at the end, even after a failure. The last one registered runs
-   * first.
-   */
+  /** Registers a cleanup function. Cleanups run in reverse order, even after a failure. */
   cleanup(undo: () => unknown): void;
 }
 
@@ -24,27 +21,34 @@ export type Results = Readonly<Record<string, number | string | boolean>>;
 
 export interface Report {
   readonly ok: boolean;
-  /** Whether speeds and scores are as wanted. They depend on the machine or on chance, so `--all` only reports them. */
+  /**
+   * Whether speed and score targets were met. They depend on the machine or on chance, so a miss
+   * doesn't fail `--all`.
+   */
   readonly meetsTargets?: boolean;
   readonly results: Results;
-  /** The same without our part, where the failure must occur. `broke` must be true for `ok`. */
+  /**
+   * Results of the control run, which removes the protection and must fail. `ok` requires `broke`
+   * to be true.
+   */
   readonly control: Results;
 }
 
 export interface Experiment {
   /** The file in `bench/results/` for `--save`, without `.json`. Default: the benchmark's name. */
   readonly savedAs?: string;
-  /** One line for `--list`. */
+  /** A one-line description, shown by `--list`. */
   readonly about: string;
-  /** The required Debian packages: command to look for → package that contains it. */
+  /** Maps each required command to the Debian package that provides it. */
   readonly needs?: Readonly<Record<string, string>>;
   run(context: Context): Promise<Report>;
 }
 
 /**
- * What `npm run example -- NAME` does with `examples/NAME/`: a file in `test/experiments/as-documented/examples/` that exports `story`.
- * It reports events through `context.log`. What it measures with the guard (`results`) and without it
- * (`control`) are printed side by side, under the same names.
+ * Drives `examples/NAME/` for `npm run example -- NAME`. Each is exported as `story` from a file in
+ * `test/experiments/as-documented/examples/`, and reports events through `context.log`.
+ * Measurements with the guard (`results`) and without it (`control`) use the same keys and are
+ * printed side by side.
  */
 export interface Story extends Experiment {
   /** The names of the two columns. @default ['with the guard', 'without'] */

@@ -269,7 +269,7 @@ function maker(name, fields) {
   return [`function make${name}(): ${name} {`, '  return {', ...values, '  };', '}'];
 }
 
-/** Setting a member of a oneof unsets the others, because the last one on the wire counts. */
+/** Setting a oneof member clears the others, because the last one on the wire wins. */
 function unsetOthers(field, fields) {
   if (!field.oneof) return '';
   const others = fields.filter((f) => f.oneof === field.oneof && f !== field);
@@ -498,7 +498,7 @@ function header(module, own, file, text) {
   return `${lines.join('\n')}\n`;
 }
 
-/** Returns the text of every module in `gen/`, by name. */
+/** Returns the contents of every module in `gen/`, keyed by name. */
 export function generateAll() {
   const folder = join(ROOT, 'proto');
   const files = new Map();
@@ -520,7 +520,7 @@ export function generateAll() {
   return texts;
 }
 
-/** Returns the messages whose functions are called by another module, which must be exported. */
+/** Returns the messages whose functions must be exported because another module calls them. */
 function sharedMessages(types, files) {
   const shared = new Set();
   for (const [module, file] of files) {

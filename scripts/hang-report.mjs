@@ -1,7 +1,7 @@
 /**
- * Reports why a test run hangs: the process tree below the test runner, and the JavaScript stack of
- * each worker. It kills each worker afterwards, because the debugger can attach to only one process
- * at a time.
+ * Diagnoses a hung test run by printing the runner's process tree and each worker's JavaScript
+ * stack. Each worker is killed after it's inspected, because the debugger can only attach to one
+ * process at a time.
  */
 import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ export async function reportHang(runner) {
   for (const { pid, depth } of processes) console.log('  '.repeat(depth) + describeProcess(pid));
   for (const { pid, depth } of processes) {
     if (depth > 1) continue;
-    console.log(`process ${pid} is in`);
+    console.log(`Stack trace for process ${pid}:`);
     for (const line of await readStack(pid)) console.log(line);
     kill(pid);
   }
@@ -41,8 +41,8 @@ function* descendants(pid, depth = 1) {
 }
 
 /**
- * Returns the fields of /proc/PID/stat from the state on. The command name before them, in
- * brackets, may contain any character.
+ * Returns the fields of /proc/PID/stat, starting with the state. The parenthesized command name
+ * before it can contain any character.
  */
 function readStat(pid) {
   try {
@@ -58,7 +58,7 @@ function describeProcess(pid) {
     const waits = readFileSync(`/proc/${pid}/wchan`, 'utf8');
     return `${pid} ${readStat(pid)?.[0]} ${waits} ${command.slice(0, COMMAND_LENGTH_MAX)}`;
   } catch {
-    return `${pid} has ended`;
+    return `${pid} has exited`;
   }
 }
 
@@ -82,5 +82,5 @@ async function readStack(pid) {
   const frames = output.split('\n').filter((line) => /#\d/.test(line));
   return frames.length > 0
     ? frames
-    : ['no JavaScript stack: the process waits for a child process or is idle'];
+    : ['No JavaScript stack. The process is idle or waiting for a child process.'];
 }

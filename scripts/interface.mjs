@@ -1,7 +1,7 @@
 /**
- * The public interface of the built package, as two checked-in reports in `test/`: the whole, and its stable part. A change
- * must be deliberate: the checks compare the reports, and `npm run interface` writes them. Both fail if a stable signature
- * names an experimental type.
+ * Tracks the public API in two reports checked in under `test/`: the full API and its stable
+ * subset. To catch accidental changes, the checks compare the build with these reports, and
+ * `npm run interface` updates them. Both fail if a stable signature refers to an experimental type.
  */
 
 import { mkdirSync, writeFileSync } from 'node:fs';
@@ -10,7 +10,7 @@ import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const FOLDER = '.cache/interface';
 
-/** Resolves with undefined, or with the error output. */
+/** Resolves to the error output, or `undefined` on success. */
 export async function reportInterface({ shouldWrite = false } = {}) {
   mkdirSync(FOLDER, { recursive: true });
   writeFileSync(`${FOLDER}/all.d.ts`, allEntryPoints());
@@ -22,7 +22,7 @@ export async function reportInterface({ shouldWrite = false } = {}) {
     'scripts/api-extractor.json',
     ...flags,
   );
-  return error && `${error}\nIf this change of the interface is wanted, run: npm run interface`;
+  return error && `${error}\nIf you meant to change the public API, run: npm run interface`;
 }
 
 /** API Extractor takes one entry point, so each of ours becomes a namespace, such as `holdfast_guard_redis`. */

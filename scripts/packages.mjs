@@ -1,7 +1,10 @@
 /**
- * Installs packages on demand. `missing` returns the absent ones. `install` names and installs them if
- * this process may, and returns those that are still missing. Debian packages need root and apt-get,
- * those of conda-forge (`conda-forge:NAME`) need micromamba. Where Debian's cannot be installed, PostgreSQL and Redis come from conda-forge.
+ * Installs system packages on demand. `missing` lists the packages that aren't installed. `install`
+ * installs what it can and returns the rest.
+ *
+ * Debian packages require root and apt-get, and conda-forge packages (`conda-forge:NAME`) require
+ * micromamba. If Debian packages can't be installed, PostgreSQL and Redis come from conda-forge
+ * instead.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
@@ -13,14 +16,16 @@ const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache\/ben
 const CONDA_PREFIX = join(ROOT, '.cache/conda-forge');
 /** These packages have the same name in Debian and in conda-forge. */
 const CONDA_FALLBACKS = ['postgresql', 'redis-server'];
-/** The packages of `CONDA_FALLBACKS` are searched first, so that `psql` and `pg_dump` have the version of their server. */
+/**
+ * `CONDA_FALLBACKS` are searched first, so that `psql` and `pg_dump` match the server's version.
+ */
 const FALLBACK_PREFIX = join(ROOT, '.cache/servers');
 const DEBIAN_POSTGRES = '/usr/lib/postgresql';
-/** The scripts of Debian packages start and enable their services through programs that this folder replaces. */
+/** Stubs for the programs that Debian's install scripts use to start and enable services. */
 const NO_SERVICES = fileURLToPath(new URL('no-services', import.meta.url));
 const CONDA = 'conda-forge:';
 
-/** Returns the folders with programs. Some servers are installed outside of PATH. */
+/** Returns the folders to search for executables. Some servers are installed outside PATH. */
 function listDirectories() {
   const versions = existsSync(DEBIAN_POSTGRES) ? readdirSync(DEBIAN_POSTGRES) : [];
   return [
@@ -33,18 +38,19 @@ function listDirectories() {
   ];
 }
 
-/** Returns whether this is the quick run of the tests, and the command is one that only `--all` may use. */
+/** Returns true during a quick test run if the command is reserved for `--all`. */
 export function isWithheld(command) {
   return process.env.HOLDFAST_TEST_WITHOUT?.split(',').includes(command) ?? false;
 }
 
 /**
- * Returns the full path of a command, or undefined. A name that begins with a slash is taken as a
- * path. Throws if the command is withheld.
+ * Returns a command's full path, or `undefined` if it isn't installed. A name that starts with a
+ * slash is treated as a path. Throws if a quick test asks for a command that's reserved for
+ * `--all`.
  */
 export function locate(command) {
   if (isWithheld(command)) {
-    throw new Error(`a quick test may not use ${command}: move it to a file named *.slow.test.ts`);
+    throw new Error(`Quick tests can't use ${command}. Move the test to a *.slow.test.ts file.`);
   }
   if (command.startsWith('/')) return existsSync(command) ? command : undefined;
   return listDirectories()
@@ -80,7 +86,7 @@ export function install(needs) {
 function installFromConda(packages, prefix) {
   const micromamba = locate('micromamba');
   if (packages.length === 0 || !micromamba) return;
-  console.error(`installing ${packages.join(', ')} from conda-forge into ${prefix} …`);
+  console.error(`Installing ${packages.join(', ')} from conda-forge into ${prefix}…`);
   const verb = existsSync(prefix) ? 'install' : 'create';
   const args = [verb, '--yes', '--quiet', '--prefix', prefix, '--channel', 'conda-forge'];
   spawnSync(micromamba, [...args, ...packages], { stdio: ['ignore', 'ignore', 'inherit'] });
@@ -89,7 +95,7 @@ function installFromConda(packages, prefix) {
 function installFromDebian(wanted) {
   if (wanted.length === 0 || !locate('apt-get')) return;
   console.error(
-    `installing Debian packages, without starting or enabling their services: ${wanted.join(', ')} …`,
+    `Installing Debian packages (their services won't be started or enabled): ${wanted.join(', ')}…`,
   );
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive', NEEDRESTART_SUSPEND: '1' };
   const options = [

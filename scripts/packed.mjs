@@ -1,4 +1,4 @@
-/** Builds and packs the packages, and installs them as a user gets them. */
+/** Builds, packs, and installs the packages the way a user would receive them. */
 
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -20,10 +20,12 @@ import { LIBRARY, PUBLISHED } from './workspaces.mjs';
 
 const CACHE = resolve('.cache/packed');
 const WORKSPACES = readdirSync('packages').map((name) => `packages/${name}`);
-/** Each published package gets a copy of these files of the root. */
+/** Files that are copied from the repository root into each published package. */
 const SHARED_FILES = ['CHANGELOG.md', 'LICENSE', 'SECURITY.md'];
 
-/** Writes a clean `dist/` in each package. Resolves with undefined, or with the error output. */
+/**
+ * Writes a clean `dist/` in each package. Resolves to the error output, or `undefined` on success.
+ */
 export async function build() {
   for (const folder of WORKSPACES) rmSync(join(folder, 'dist'), { recursive: true, force: true });
   for (const { folder } of PUBLISHED) {
@@ -34,7 +36,7 @@ export async function build() {
   return error;
 }
 
-/** Resolves with the path of the tarball of a package. Builds only if a source has changed. */
+/** Packs a package and returns the tarball's path. Only rebuilds if a source file changed. */
 export async function pack({ folder, manifest } = LIBRARY) {
   const tarballs = join(CACHE, hashSources());
   const name = manifest.name.replace('@', '').replace('/', '-');
@@ -56,8 +58,8 @@ export async function pack({ folder, manifest } = LIBRARY) {
 }
 
 /**
- * Installs the library, and `packages`, which may include our optional ones. Beyond these it links only the dependencies and
- * the types of Node.js, so that an undeclared import fails.
+ * Installs the library and `packages`, which can include our optional packages. Only declared
+ * dependencies and the Node.js types are linked in addition, so an undeclared import fails.
  */
 export async function installPacked(project, packages = []) {
   const modules = resolve(project, 'node_modules');

@@ -1,6 +1,6 @@
 /**
- * A vitest reporter that writes the current progress to a file, for the report on a run that hangs:
- * the running test files, the last test that ended in each, and the failures.
+ * A Vitest reporter that saves progress to a file, to help diagnose hung runs. It records which
+ * files are running, the last test that finished in each, and any failures.
  */
 import { writeFileSync } from 'node:fs';
 

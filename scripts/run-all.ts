@@ -1,15 +1,18 @@
-/** `npm run prove -- --all`: runs programs one after the other, each in a process of its own, and prints a summary. */
+/**
+ * `npm run prove -- --all` runs the experiments sequentially, each in its own process, and prints a
+ * summary.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 
-/** The exit code of an experiment that has held, but has missed a target of speed or score. */
+/** The exit code for an experiment that passed but missed a speed or score target. */
 export const BELOW_TARGET = 2;
-/** Ends an experiment that hangs. The longest one, `follow`, takes a quarter of an hour on two cores. */
+/** The timeout for one experiment. The longest, `follow`, takes 15 minutes on two cores. */
 const LIMIT_MS = 1_800_000;
-/** For unmounting disks and removing networks, between SIGTERM and SIGKILL. */
+/** The grace period between SIGTERM and SIGKILL, for unmounting disks and removing networks. */
 const CLEANUP_MS = 30_000;
 
-/** `programs` has the arguments of Node.js by name. Resolves to whether all have held. */
+/** `programs` maps each name to its Node.js arguments. Resolves to true if they all pass. */
 export async function runAll(
   programs: ReadonlyMap<string, readonly string[]>,
   limitMs = LIMIT_MS,
@@ -33,23 +36,23 @@ export async function runAll(
 }
 
 async function runOne(args: readonly string[], limitMs: number): Promise<string> {
-  // In a process group of its own, so that its servers can be killed with it.
+  // Use a separate process group, so that the experiment's servers can be killed along with it.
   const child = spawn(process.execPath, args, { stdio: ['ignore', 1, 2], detached: true });
   const killGroup = (): void => {
     try {
       process.kill(-child.pid!, 'SIGKILL');
     } catch {
-      // No process is left.
+      // All of the processes have already exited.
     }
   };
   let stopped: string | undefined;
   const stop = (why: string): void => {
-    // Ctrl-C arrives both from the terminal and from npm. A second signal would end the clean-up.
+    // Both the terminal and npm deliver Ctrl-C, and a second signal would interrupt cleanup.
     if (!stopped) child.kill('SIGTERM');
     stopped = why;
     timers.push(setTimeout(killGroup, CLEANUP_MS));
   };
-  const timers = [setTimeout(stop, limitMs, 'FAILED: time limit')];
+  const timers = [setTimeout(stop, limitMs, 'FAILED: timed out')];
   const interrupt = (): void => stop('INTERRUPTED');
   process.on('SIGINT', interrupt).on('SIGTERM', interrupt);
   const [code] = await once(child, 'exit');

@@ -1,4 +1,7 @@
-/** Runs experiments, benchmarks and examples. experiment.ts has their interface, and catalog.ts finds them. */
+/**
+ * Runs experiments, benchmarks, and examples. See experiment.ts for their types and catalog.ts for
+ * how they're found.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,7 +13,7 @@ import type { Context, Experiment, Report, Story } from './experiment.ts';
 import { install } from './packages.mjs';
 import { BELOW_TARGET, runAll } from './run-all.ts';
 
-/** Exit codes of sysexits.h. */
+/** Exit codes from sysexits.h. */
 const USAGE = 64;
 const UNAVAILABLE = 69;
 
@@ -23,7 +26,7 @@ async function list(kind: Kind): Promise<void> {
   }
 }
 
-/** Runs the experiment in a scratch directory. Cleans up afterwards, also after an interrupt. */
+/** Runs the experiment in a scratch directory, and cleans up even if it's interrupted. */
 async function runWithCleanup(
   experiment: Experiment,
   name: string,
@@ -36,7 +39,7 @@ async function runWithCleanup(
     for (const step of undo.splice(0).reverse()) {
       await Promise.resolve()
         .then(step)
-        .catch((error: unknown) => console.error('cleaning up:', error));
+        .catch((error: unknown) => console.error('Cleanup failed:', error));
     }
     // Processes that were just killed may still have written a file.
     await rm(scratch, { recursive: true, force: true, maxRetries: 10 });
@@ -85,7 +88,9 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
     const fromDebian = missing.filter((one) => !one.startsWith('conda-forge:'));
     if (fromDebian.length > 0) {
       console.error(`On Debian or Ubuntu, run: sudo apt-get install ${fromDebian.join(' ')}`);
-      console.error('On other systems, or without root, put their programs on your PATH.');
+      console.error(
+        'On other systems, or without root, install them yourself and add them to your PATH.',
+      );
     }
     return UNAVAILABLE;
   }
@@ -124,7 +129,7 @@ async function proveEach(
 async function main(words: readonly string[]): Promise<number> {
   const [kind = '', ...rest] = words;
   if (!(kind in KINDS)) {
-    console.error(`usage: npm run ${Object.keys(KINDS).join('|')} -- NAME | --list`);
+    console.error(`Usage: npm run ${Object.keys(KINDS).join('|')} -- NAME | --list`);
     return USAGE;
   }
   const given = parseArguments(rest);
@@ -135,7 +140,7 @@ async function main(words: readonly string[]): Promise<number> {
   if (given.options.all || (kind === 'prove' && chosen.length > 0)) {
     const isPlain = Object.keys(given.options).every((one) => ['all', 'seed'].includes(one));
     if (kind === 'prove' && chosen.length > 0 && isPlain) return await proveEach(chosen, given);
-    console.error('usage: npm run prove -- --all | GROUP [--seed N]');
+    console.error('Usage: npm run prove -- --all | GROUP [--seed N]');
     return USAGE;
   }
   if (given.options.list || !name) {
@@ -143,7 +148,9 @@ async function main(words: readonly string[]): Promise<number> {
     return given.options.list ? 0 : USAGE;
   }
   if (!names(kind as Kind).includes(name)) {
-    console.error(`unknown name "${name}"; for all names: npm run ${kind} -- --list`);
+    console.error(
+      `Unknown name "${name}". To see what's available, run: npm run ${kind} -- --list`,
+    );
     return USAGE;
   }
   return await run(kind as Kind, name, given);

@@ -45,9 +45,9 @@ export async function ensureInstalled() {
   await npm('ci', '.', paths);
 }
 
-/** Installs only what `npm start` needs, in the versions of the lock file. */
+/** Installs only what `npm start` needs, at the versions in the lockfile. */
 export async function ensureRunnable() {
-  // A developer keeps the other tools.
+  // Don't remove the development tools if they're already installed.
   if (existsSync('node_modules/vitest')) return await ensureInstalled();
   checkNode();
   const { devDependencies, workspaces } = readJson('package.json');
@@ -57,7 +57,7 @@ export async function ensureRunnable() {
   const paths = names.map((name) => `node_modules/${name}`);
   if (areCurrent(paths)) return;
   console.error(`Installing ${names.join(', ')}…`);
-  // npm cannot install a part of a project, so this part becomes a project of its own.
+  // npm can't install a subset of a project's dependencies, so create a separate project for them.
   const project = join('.cache', 'start');
   cpSync('package-lock.json', join(project, 'package-lock.json'));
   writeFileSync(join(project, 'package.json'), JSON.stringify({ dependencies, workspaces }));
@@ -73,7 +73,9 @@ export async function ensureRunnable() {
 function checkNode() {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
   if (major < NODE_MIN[0] || (major === NODE_MIN[0] && minor < NODE_MIN[1])) {
-    stop(`Node ${NODE_MIN.join('.')} or newer is required; this is ${process.versions.node}`);
+    stop(
+      `Node ${NODE_MIN.join('.')} or newer is required, but you're running ${process.versions.node}.`,
+    );
   }
 }
 
@@ -87,7 +89,7 @@ async function npm(verb, cwd, paths) {
     '--loglevel=error',
     '--no-progress',
   ];
-  // Standard output belongs to the command that follows.
+  // Keep stdout clean for the command that runs next.
   const child = spawn('npm', [verb, ...options], {
     cwd,
     stdio: ['ignore', 2, 2],

@@ -1,4 +1,4 @@
-/** `npm run site [-- --port N | --build]`: builds the documentation site, and serves it on this machine. */
+/** `npm run site [-- --port N | --build]` builds the documentation site and serves it locally. */
 import { ensureInstalled } from './setup.mjs';
 import { runSource } from './source.mjs';
 

@@ -1,7 +1,7 @@
-/** Runs TypeScript files of this repository from their sources, in child processes. */
+/** Runs this repository's TypeScript files in child processes, without a build step. */
 import { spawn } from 'node:child_process';
 
-/** The flags with which Node.js can import our sources. */
+/** The flags that let Node.js import our sources. */
 export const SOURCE_FLAGS = [
   '--conditions=holdfast/source',
   '--import',
@@ -12,10 +12,10 @@ export function runSource(file, args = []) {
   return runNode([...SOURCE_FLAGS, file, ...args]);
 }
 
-/** Runs Node.js with this terminal, forwards signals, and resolves with the exit code. */
+/** Runs Node.js in the current terminal, forwards signals, and resolves to the exit code. */
 export function runNode(args) {
   const child = spawn(process.execPath, args, { stdio: 'inherit' });
-  // Without a listener, a signal would end this process and leave the program running.
+  // Without a listener, a signal would kill this process and orphan the child.
   const forward = (signal) => child.kill(signal);
   process.on('SIGINT', forward).on('SIGTERM', forward);
   return new Promise((resolve) => {

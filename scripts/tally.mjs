@@ -17,28 +17,28 @@ export function closingLine({ passed, failed }) {
   return `${passed} passed, ${failed} failed`;
 }
 
-/** Returns lines that say what has not run, and how to run it. `lacking` has the names of missing packages. */
+/** Explains which tests didn't run and how to run them. `lacking` lists the missing packages. */
 export function skipLines({ skipped, isQuick, lacking }) {
   const lines = [];
   if (isQuick) {
     lines.push(
-      'Left out: the files *.slow.test.ts, the browser, and all servers but PostgreSQL and Redis. To run them: npm test -- --all',
+      'This quick run excludes *.slow.test.ts files, browser tests, and servers other than PostgreSQL and Redis. To run everything: npm test -- --all',
     );
   }
   if (skipped === 0) return lines;
   lines.push(
-    `Skipped: ${skipped} of the tests, which need another program, system, user or setting. To name them, add --reporter=verbose`,
+    `Skipped: ${skipped} of the tests. They need a different program, OS, user, or setting. To list them, add --reporter=verbose`,
   );
   if (lacking.length > 0) {
     lines.push(
       `Not installed: ${lacking.join(', ')}. Install them yourself, or let npm test${isQuick ? '' : ' -- --all'} do it:`,
-      "  as root it installs Debian's packages, and with micromamba those of conda-forge, which has PostgreSQL and Redis, too.",
+      '  It installs Debian packages when run as root, and conda-forge packages (including PostgreSQL and Redis) if you have micromamba.',
     );
   }
   return lines;
 }
 
-/** Returns lines that repeat the failures. */
+/** Returns a summary of the failures. */
 export function failureLines(report) {
   const lines = filesNotLoaded(report).map(
     (file) => `failed to load ${name(file)}: ${file.message}`,

@@ -1,7 +1,7 @@
 /**
- * `npm test`: installs missing packages, runs the quick tests, and ends with one line `N passed, N failed`. `--all` runs
- * every test, and a filter every file that matches it. `--checks` first runs format, lint, types, build and package
- * checks, and counts them, too.
+ * `npm test` installs missing packages, runs the quick tests, and prints `N passed, N failed` as
+ * its last line. Pass `--all` to run every test, or a filter to run every matching file. `--checks`
+ * first runs the format, lint, type, build, and package checks, and includes them in the count.
  */
 
 import { spawn } from 'node:child_process';
@@ -24,14 +24,17 @@ import { ensureInstalled } from './setup.mjs';
 import { runNode, SOURCE_FLAGS } from './source.mjs';
 import { closingLine, failureLines, skipLines, tally } from './tally.mjs';
 
-/** If no test ends for this long, the run hangs. The whole run has no limit, so that a slow machine can finish it. */
+/**
+ * The run counts as hung if no test finishes for this long. There's no overall timeout, so slow
+ * machines can still finish.
+ */
 const HANG_MS = 300_000;
 const CHECK_EVERY_MS = 5_000;
 
 const args = process.argv.slice(2);
 const forVitest = args.filter((arg) => !/^--(all$|checks$|package=)/.test(arg));
 const isAll = args.includes('--all');
-// `npm test -w PACKAGE` passes the folder of the package.
+// `npm test -w PACKAGE` passes the package's folder.
 const onlyPackage = args.find((arg) => arg.startsWith('--package='))?.split('=')[1];
 const { quick, slow } = JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8'));
 
@@ -41,7 +44,8 @@ const isQuick = !isAll && parseCLI(['vitest', 'run', ...forVitest]).filter.lengt
 install(isAll ? { ...quick, ...slow } : quick);
 const compiled = isAll && compileSqlite();
 const checks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
-// A build during the tests would remove `dist/` from under them. Tests that need the package report a failure.
+// Build first, because a build during the run would delete `dist/` while tests are using it. If the
+// build fails, the tests that need it report the error.
 if (isAll) await pack().catch(() => {});
 await compiled;
 const { report, ended } = await runTests();
@@ -50,10 +54,13 @@ const lacking = missing(isQuick ? quick : { ...quick, ...slow });
 for (const line of failureLines(report)) console.log(line);
 for (const line of skipLines({ skipped: result.skipped, isQuick, lacking })) console.log(line);
 const isEmpty = report?.testResults.length === 0;
-console.log(isEmpty ? `no test file matches: ${forVitest.join(' ')}` : closingLine(result));
+console.log(isEmpty ? `No test files match: ${forVitest.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
 
-/** Compiles better-sqlite3 once, outside the time limits of the tests. If that fails, the tests that need it report why. */
+/**
+ * Compiles better-sqlite3 up front, so that it doesn't count toward a test's timeout. If that
+ * fails, the tests that need it report why.
+ */
 async function compileSqlite() {
   if (missing({ 'g++': 'g++', make: 'make' }).length > 0) return;
   const program = `import('./test/support/stores/better-sqlite3.ts').then((addon) => addon.buildBetterSqlite())`;
@@ -77,7 +84,10 @@ async function runTests() {
   return { report: existsSync(output) ? JSON.parse(readFileSync(output, 'utf8')) : null, ended };
 }
 
-/** Makes the folder for all temporary files of this run. Its name is short, because the path of a socket must be. */
+/**
+ * Creates this run's temporary directory. The name is short because socket paths have a length
+ * limit.
+ */
 function makeTemporaryFolder() {
   const folder = mkdtempSync(join(tmpdir(), 'hf-'));
   // Servers that run as other users write here, too.
@@ -125,7 +135,9 @@ function vitest(folder, stderr, words) {
       const changed = existsSync(progressFile) ? statSync(progressFile).mtimeMs : began;
       if (Date.now() - changed <= HANG_MS) return;
       clearInterval(timer);
-      console.log(`no test has ended for ${HANG_MS / 60_000} minutes`);
+      console.log(
+        `The run appears to be hung: no test has finished in ${HANG_MS / 60_000} minutes.`,
+      );
       if (existsSync(progressFile)) console.log(readFileSync(progressFile, 'utf8'));
       reported = reportHang(child.pid).finally(killAll);
     }, CHECK_EVERY_MS);

@@ -6,7 +6,7 @@ const TOOL_MS_MAX = 300_000;
 
 const OUTPUT_BYTES_MAX = 2 ** 26;
 
-/** Resolves with undefined, or with the output of the failed tool. */
+/** Resolves to the tool's output if it fails, or `undefined` on success. */
 export function tool(name, ...args) {
   const options = {
     maxBuffer: OUTPUT_BYTES_MAX,

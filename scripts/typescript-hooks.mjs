@@ -1,6 +1,6 @@
 /**
- * Removes the types when Node.js loads a TypeScript file, and keeps the result in `.cache/source`. The tests start
- * hundreds of processes, which must not compile the same files again.
+ * Strips types when Node.js loads a TypeScript file. The output is cached in `.cache/source`,
+ * because the tests start hundreds of processes that load the same files.
  */
 import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
@@ -15,7 +15,10 @@ const OPTIONS = {
   sourcesContent: false,
 };
 
-/** The sources of one package import the sources of the other, also in a process that has not been given the condition. */
+/**
+ * Resolves imports between our packages to their sources, even if the process was started without
+ * the export condition.
+ */
 export function resolve(name, context, next) {
   if (!context.parentURL?.startsWith(PACKAGES) || context.parentURL.endsWith('.js'))
     return next(name, context);
@@ -54,7 +57,7 @@ function keep(path, text) {
     writeFileSync(own, text);
     renameSync(own, path);
   } catch {
-    // The next process compiles it again.
+    // Caching is best effort. The next process can compile the file again.
   }
 }
 

@@ -1,4 +1,4 @@
-/** The published packages, and their entry points. Paths are given from the root of the repository. */
+/** The published packages and their entry points. Paths are relative to the repository root. */
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
@@ -25,7 +25,7 @@ export const OPTIONAL = [ETCD, BYZANTINE];
 export const PUBLISHED = [LIBRARY, ...OPTIONAL];
 
 export const ENTRY_POINTS = PUBLISHED.flatMap(({ entryPoints }) => entryPoints);
-/** What users may import. The other entry points only connect the packages to each other. */
+/** The public entry points. The rest are only for imports between our packages. */
 export const PUBLIC_ENTRY_POINTS = [...LIBRARY.entryPoints, ...BYZANTINE.entryPoints].filter(
   ({ name }) => !name.endsWith('/internal'),
 );

@@ -1,4 +1,4 @@
-/** Makes one page of the reference for each entry point, from the declarations that the package ships. */
+/** Generates one API reference page per entry point from the published type declarations. */
 import { PUBLIC_ENTRY_POINTS } from '../scripts/workspaces.mjs';
 
 export default {

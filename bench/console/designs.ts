@@ -1,4 +1,7 @@
-/** The client process of `bench console`: with summaries and an open console, or with neither. */
+/**
+ * The client process for `bench console`. It runs either with summaries and an open console, or
+ * with neither.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import {
@@ -15,7 +18,10 @@ async function unwatched(url: string): Promise<Locks> {
   return locksOf(client);
 }
 
-/** `urls` are those of the backend and the console. It asks as the first screen does, whose drawing costs another machine. */
+/**
+ * `urls` holds the backend and console URLs. This sends the same requests as the console's first
+ * screen, but skips rendering, which would happen on another machine.
+ */
 async function watched(urls: string): Promise<Locks> {
   const [backend, address] = urls.split(' ');
   const { run, close } = await holdfast(backend!);

@@ -1,4 +1,7 @@
-/** Sends small queries through a pool of `pg`, which is the worst case: an ORM adds time of its own. */
+/**
+ * Sends small queries through a `pg` pool. This is the worst case, because an ORM's own overhead
+ * would dilute ours.
+ */
 
 import pg from 'pg';
 import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';

@@ -1,6 +1,6 @@
 /**
- * A server whose `Put` decodes the request and answers with a header but stores nothing. Prints its
- * port. Argument: `ours` or `grpc-js`.
+ * A server whose `Put` decodes the request and responds with a header, without storing anything.
+ * Takes `ours` or `grpc-js` as its argument, and prints its port.
  */
 import grpc from '@grpc/grpc-js';
 import { KVService } from '../../packages/etcd/src/wire/messages/methods.ts';

@@ -1,6 +1,7 @@
 /**
- * `node --expose-gc side.mjs SIDE URL JOBS MODE` times one library on an empty database, and prints JSON. Each job
- * is a transaction with one insert. It runs in a project of its own, because the peers need a newer Node.js.
+ * `node --expose-gc side.mjs SIDE URL JOBS MODE` times one library on an empty database and prints
+ * JSON. Each job is a transaction with one insert. This runs in a separate project because the
+ * other libraries need a newer Node.js.
  */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,6 +1,6 @@
 /**
- * Calls of Holdfast, each beside what a user would write instead. A new entry of `CALLS` is timed by `bench network`,
- * and test/integration/round-trips.test.ts counts its round trips.
+ * Pairs each Holdfast call with what a user would otherwise write. `bench network` times every
+ * entry in `CALLS`, and test/integration/round-trips.test.ts counts its round trips.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -50,7 +50,7 @@ export interface Call {
   readonly rateMin?: number;
 }
 
-const BY_HAND = 'a row by hand';
+const BY_HAND = 'handwritten SQL';
 const ADD_WORK = 'insert into work values ($1) on conflict do nothing';
 const SET_WORK = 'update work set value = $2 where id = $1';
 
@@ -65,7 +65,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
     rateMin: 0.6,
   },
   'two-names': {
-    title: 'withLock of two names on PostgreSQL',
+    title: 'withLock with two names on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: withLock(twoNames), roundTrips: 4 },
     peer: { name: 'two advisory locks', open: advisoryLocks(twoNames), roundTrips: 5 },
@@ -99,14 +99,14 @@ export const CALLS: Readonly<Record<string, Call>> = {
     rateMin: 0.95,
   },
   'job-1': {
-    title: 'job of one commit on PostgreSQL',
+    title: 'job with one commit on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: job(1), roundTrips: 6 },
     peer: { name: BY_HAND, open: jobByHand(1), roundTrips: 7 },
     rateMin: 0.6,
   },
   'job-11': {
-    title: 'job of eleven commits on PostgreSQL',
+    title: 'job with eleven commits on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: job(11), roundTrips: 46 },
     peer: { name: BY_HAND, open: jobByHand(11), roundTrips: 57 },

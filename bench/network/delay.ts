@@ -1,4 +1,4 @@
-/** Compiles and starts the proxy of delay.c. */
+/** Compiles and starts the latency proxy in delay.c. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import type { Context } from '../../scripts/experiment.ts';

@@ -1,4 +1,4 @@
-/** The servers of the calls in calls.ts, each with its tables and behind a proxy. */
+/** Starts the servers that calls.ts uses, creates their tables, and puts each behind a proxy. */
 import { Redis } from 'ioredis';
 import mysql from 'mysql2/promise';
 import pg from 'pg';

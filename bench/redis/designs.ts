@@ -1,4 +1,4 @@
-/** Libraries that lock a name in Redis. All have a TTL of 10 s, and wait without a limit. */
+/** The Redis lock libraries to compare. All use a 10-second TTL and wait indefinitely. */
 import { Redis } from 'ioredis';
 import { Mutex } from 'redis-semaphore';
 import Adapter, { type Settings } from '../../packages/holdfast/src/integrations/redlock/index.ts';

@@ -1,4 +1,4 @@
-/** Opens a store, answers one read, and prints how long that took and how much memory it uses. */
+/** Opens a store, serves one read, and prints the elapsed time and memory use. */
 
 import { openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';

@@ -1,4 +1,6 @@
-/** Compares our gRPC server with others under h2load, and our client with that of grpc-js. */
+/**
+ * Compares our gRPC server with other servers under h2load, and our client with the grpc-js client.
+ */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { run, start } from '../../packages/etcd/test/http2/harness.ts';
@@ -24,7 +26,7 @@ const LOADS = [
   [1, 64],
   [10, 32],
 ] as const;
-/** The required ratio of our client to that of grpc-js, with 64 calls at once. */
+/** The required throughput of our client relative to grpc-js, with 64 concurrent calls. */
 const CLIENT_MUST = 3;
 
 export async function compareGrpc(context: Context, comparison: Comparison): Promise<Report> {
@@ -70,9 +72,9 @@ export async function compareGrpc(context: Context, comparison: Comparison): Pro
   for (const atOnce of [1, 64]) {
     const rates = await inRounds(rounds, ['ours', 'grpc-js'], (kind) => clientRate(kind, atOnce));
     const [ours, theirs] = [rates.get('ours')!, rates.get('grpc-js')!];
-    results[`client, ${atOnce} at once: ${unit}/s`] = Math.round(ours);
-    control[`grpc-js client, ${atOnce} at once: ${unit}/s`] = Math.round(theirs);
-    results[`client, ${atOnce} at once: ÷ grpc-js`] = Number((ours / theirs).toFixed(2));
+    results[`client, ${atOnce} at a time: ${unit}/s`] = Math.round(ours);
+    control[`grpc-js client, ${atOnce} at a time: ${unit}/s`] = Math.round(theirs);
+    results[`client, ${atOnce} at a time: ÷ grpc-js`] = Number((ours / theirs).toFixed(2));
     if (atOnce === 64) ok &&= ours / theirs >= CLIENT_MUST;
   }
   return { ok, results, control };

@@ -1,4 +1,7 @@
-/** Measures how often parallel workers can repeat something, such as acquiring and releasing a lock. */
+/**
+ * Measures the throughput of concurrent workers running an operation, such as acquiring and
+ * releasing a lock.
+ */
 
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';

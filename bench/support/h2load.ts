@@ -1,4 +1,7 @@
-/** Repeats one gRPC request with h2load, which is written in C and so leaves the processors to the server. */
+/**
+ * Sends one gRPC request repeatedly with h2load, a native load generator that leaves most of the
+ * CPU to the server.
+ */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

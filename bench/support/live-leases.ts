@@ -1,7 +1,4 @@
-/**
- * Keeps many leases with a short TTL alive by renewals in time, and counts those that the server
- * reports as expired nevertheless.
- */
+/** Renews many short leases on time, and counts how many the server wrongly reports as expired. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { LeaseService } from '../../packages/etcd/src/wire/messages/methods.ts';
 import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';

@@ -1,4 +1,4 @@
-/** A client process of a benchmark. It runs each load that it is sent, and answers with its samples. */
+/** A benchmark client process. It runs each workload it receives and sends back its samples. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 
@@ -24,7 +24,9 @@ export interface Load extends Work {
   readonly url: string;
   /** By `machineMs`. */
   readonly untilMs: number;
-  /** For a warm-up: the load goes on until this process has done so many cycles, but not beyond `untilMs`. */
+  /**
+   * For warm-ups: keeps running until this process completes this many cycles or reaches `untilMs`.
+   */
   readonly enough?: { readonly cycles: number; readonly fromMs: number };
 }
 

@@ -1,4 +1,7 @@
-/** Compares designs of locks with client processes. The designs take turns, and each figure is the median of the rounds. */
+/**
+ * Compares lock implementations using client processes. They take turns, and each result is the
+ * median across rounds.
+ */
 import type { ChildProcess } from 'node:child_process';
 import type { Context } from '../../scripts/experiment.ts';
 import { ask, quantile, startChild } from '../../test/experiments/support/child.ts';
@@ -57,7 +60,7 @@ export class Clients {
     });
   }
 
-  /** Returns how many times as long a hand-over takes in the longest queue as in the shortest. */
+  /** Returns the handoff time in the longest queue divided by the handoff time in the shortest. */
   async compareQueues(url: string, note: ReturnType<typeof noteIn>): Promise<number> {
     const clients = 8;
     const figures = await this.compare(
@@ -70,7 +73,7 @@ export class Clients {
       })),
     );
     const timesMs = figures.map(({ handOverMs }, at) =>
-      note(`handover with ${WAITERS[at]} waiters, median ms`, handOverMs),
+      note(`handoff with ${WAITERS[at]} waiters, median ms`, handOverMs),
     );
     return timesMs.at(-1)! / timesMs[0]!;
   }
@@ -101,7 +104,7 @@ export class Clients {
       .flat()
       .filter(({ grantedMs }) => grantedMs >= fromMs && grantedMs < untilMs)
       .sort((a, b) => a.grantedMs - b.grantedMs);
-    // Within one process, a hand-over needs no notification.
+    // A handoff within one process doesn't need a notification.
     const handOvers = samples
       .slice(1)
       .flatMap(({ pid, grantedMs }, at) =>

@@ -1,4 +1,7 @@
-/** Measures a program that takes one lock and exits, beside proper-lockfile. The package must have been built. */
+/**
+ * Measures a program that acquires one lock and exits, with proper-lockfile as the baseline. Build
+ * the package first.
+ */
 import { execFileSync } from 'node:child_process';
 import { lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** The installed version of a peer. */
+/** Reads a package's installed version. */
 import { readFileSync } from 'node:fs';
 
 export function readVersion(name: string): string {

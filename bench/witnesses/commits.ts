@@ -1,4 +1,7 @@
-/** Commits of one file to a small and a large tree, in turns, with four witness processes and a sequencer on a directory. */
+/**
+ * Alternates single-file commits between a small and a large tree, using four witness processes and
+ * a sequencer on the directory backend.
+ */
 
 import { fileKey, hashContent } from '../../packages/byzantine/src/metadata/commit.ts';
 import { guardMetadata } from '../../packages/byzantine/src/metadata/guard.ts';

@@ -18,10 +18,9 @@ export function networkSection(): string {
   const roundTrips = find(ROUND_TRIP).map(([key, server]) => `${show(key)} ms to ${server}`);
   const rows = find(RATIO).map(([key, call, peer, min]) => {
     const verdict = Number(figures[key]) >= Number(min) ? 'met' : '**missed**';
-    const label = peer === 'a row by hand' ? 'handwritten SQL' : peer;
-    const rates = [show(`${call}: calls/s`), label, show(`${call}: ${peer}, calls/s`), show(key)];
+    const rates = [show(`${call}: calls/s`), peer, show(`${call}: ${peer}, calls/s`), show(key)];
     rates.push(String(older.figures[`${call}: ÷ ${peer}`]));
-    return `| ${call!.replace(/ of (?=one|two|eleven)/, ' with ')} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
+    return `| ${call} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
   });
   return `## Across a network
 

@@ -98,7 +98,7 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
           'Holdfast on etcd': 'etcd',
         },
         { '8 waiters': '8', '96 waiters': '96', '1,000 waiters': '1000' },
-        (benchmark, waiters) => `${benchmark}/handover with ${waiters} waiters, median ms`,
+        (benchmark, waiters) => `${benchmark}/handoff with ${waiters} waiters, median ms`,
       ),
     ),
 };

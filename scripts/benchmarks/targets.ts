@@ -26,7 +26,7 @@ const TARGETS: readonly Target[] = [
   ],
   [
     'Job throughput on 100 keys with a backlog (100,000 jobs on one key and 100,000 delayed jobs), relative to no backlog',
-    'jobs/100 keys next to a backlog ÷ 100 keys',
+    'jobs/100 keys with a backlog ÷ 100 keys',
     '≥ 0.8',
   ],
   ['Queries per second from an idle client', 'costs/idle queries/s', '≤ 0'],

@@ -17,18 +17,18 @@ const LOCK = 'site/package-lock.json';
 const INSTALLED_LOCK = 'site/node_modules/.installed-lock.json';
 const STEP_MS_MAX = 600_000;
 
-/** Resolves with the dead links. */
+/** Builds the site and returns any broken links. */
 export async function buildSite(log: (line: string) => void): Promise<string[]> {
   if (!existsSync(INSTALLED_LOCK) || !readFileSync(INSTALLED_LOCK).equals(readFileSync(LOCK))) {
-    log('installing VitePress and TypeDoc …');
+    log('Installing VitePress and TypeDoc…');
     npm('ci', '--ignore-scripts', '--no-audit', '--no-fund');
     cpSync(LOCK, INSTALLED_LOCK);
   }
-  log('building the package …');
+  log('Building the package…');
   await pack();
-  log('generating the reference …');
+  log('Generating the API reference…');
   npm('exec', 'typedoc');
-  log('building the pages …');
+  log('Building the pages…');
   stagePages();
   npm('exec', 'vitepress', 'build');
   return findDeadLinks(readBuiltFiles(BUILT));

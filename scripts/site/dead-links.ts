@@ -1,8 +1,13 @@
-/** Checks the links of the built site. VitePress itself checks neither anchors, nor files, nor the navigation. */
+/**
+ * Checks the built site for broken links. VitePress doesn't check anchors, static files, or
+ * navigation links.
+ */
 import { readFileSync } from 'node:fs';
 import { listFiles } from '../markdown.ts';
 
-/** By their paths on the site. Only files with links to check have their text. */
+/**
+ * Files keyed by their path on the site. Contents are only included for files with links to check.
+ */
 export function readBuiltFiles(folder: string): Map<string, string> {
   const read = (path: string): string =>
     /\.html$|\/llms\.txt$/.test(path) ? readFileSync(path, 'utf8') : '';

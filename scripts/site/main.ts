@@ -7,8 +7,8 @@ const { values } = parseArgs({
 });
 
 for (const link of await buildSite(console.log)) {
-  console.error(`dead link: ${link}`);
+  console.error(`Broken link: ${link}`);
   process.exitCode = 1;
 }
-if (values.build) console.log(`the site is in ${BUILT}`);
-else console.log(`${(await serveSite(Number(values.port))).origin}/  (Ctrl-C ends it)`);
+if (values.build) console.log(`Built the site in ${BUILT}`);
+else console.log(`${(await serveSite(Number(values.port))).origin}/  (press Ctrl-C to stop)`);

@@ -1,6 +1,6 @@
 /**
- * Collects the pages of the site. Links in the documents are relative paths in the repository, so that they work on a git
- * host. Each file that they reach gets a place on the site, and the link is changed to lead there.
+ * Collects the site's pages. The docs link to relative repository paths so that they work on a Git
+ * host. Each linked file is given a route on the site, and the link is rewritten to point there.
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { posix } from 'node:path';
@@ -33,7 +33,7 @@ export function collectPages(api: readonly ApiPage[]): Site {
     const generated = api.find(({ source }) => source === path);
     if (generated) return generated.route;
     if (existsSync(`${path}/README.md`)) return place(posix.join(path, 'README.md'));
-    // The check of the built site reports it.
+    // The link checker reports missing files after the build.
     if (!existsSync(path)) return path;
     const route = toRoute(path);
     if (route.endsWith('.md')) reached.add(path);
@@ -69,7 +69,7 @@ function toMarkdown(path: string): string {
   return /^examples\/.+\/README/.test(path) ? appendCode(text, posix.dirname(path)) : text;
 }
 
-/** The page of an example shows all its files. */
+/** An example's page shows all of its files. */
 function appendCode(readme: string, folder: string): string {
   const files = listFiles(folder).filter(
     (path) => findLanguage(path) && !path.endsWith('-lock.json'),

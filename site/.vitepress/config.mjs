@@ -1,4 +1,4 @@
-/** The settings of VitePress. `scripts/site/build.ts` first collects the pages in `.cache/pages`. */
+/** VitePress configuration. `scripts/site/build.ts` collects the pages in `.cache/pages` first. */
 import { defineConfig } from 'vitepress';
 import manifest from '../../packages/holdfast/package.json';
 import { toSlug } from '../../scripts/markdown.ts';
@@ -38,7 +38,7 @@ export default defineConfig({
   outDir: '.cache/dist',
   cacheDir: '.cache/vite',
   metaChunk: true,
-  // `scripts/site/dead-links.ts` checks them, with their anchors.
+  // `scripts/site/dead-links.ts` checks links instead, including their anchors.
   ignoreDeadLinks: true,
   head: [['link', { rel: 'icon', href: '/icon.svg' }]],
   vite: {
@@ -47,7 +47,7 @@ export default defineConfig({
   },
   markdown: {
     anchor: { slugify: toSlug },
-    // Braces in the text, as in "orders/{name}", are no attributes.
+    // Don't parse braces in text, such as "orders/{name}", as attributes.
     attrs: { leftDelimiter: '{:', rightDelimiter: ':}' },
     linkify: false,
     theme: { light: 'github-light-default', dark: 'github-dark-default' },
@@ -93,7 +93,7 @@ export default defineConfig({
             : markdown.render(propertiesToHeadings(text), env),
         miniSearch: {
           searchOptions: {
-            // A guide answers more questions than a signature does.
+            // Rank guides above API pages, because they're more likely to answer a question.
             boostDocument: (id) => (/^\/(reference\/api|examples)\//.test(id) ? 0.3 : 1),
           },
         },

@@ -1,4 +1,6 @@
-/** Operates a log of file metadata as docs/guides/witnesses.md says. The sequencers are real processes. */
+/**
+ * Follows docs/guides/witnesses.md to operate a file metadata log with real sequencer processes.
+ */
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';

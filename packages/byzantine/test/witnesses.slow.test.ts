@@ -1,4 +1,4 @@
-/** Operates witnesses as docs/guides/witnesses.md says, with real processes. */
+/** Follows docs/guides/witnesses.md to operate real witness processes. */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -274,7 +274,7 @@ describe('one witness', () => {
     expect(await versions(store)).not.toEqual(before);
   });
 
-  test('answers while a stranger holds all connections open', async () => {
+  test('keeps responding when an unauthenticated client exhausts the connection limit', async () => {
     let closed = 0;
     for (let i = 0; i < 1_100; i++) {
       const socket = createConnection(member.port, '127.0.0.1');

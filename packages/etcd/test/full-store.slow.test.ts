@@ -1,4 +1,4 @@
-/** A store that has reached its quota can be emptied by the ordinary calls and commands. */
+/** Tests that regular API calls and CLI commands can empty a store that has reached its quota. */
 
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';

@@ -1,4 +1,7 @@
-/** With access control, a lease and the keys of its session belong to the user to whom it was granted. */
+/**
+ * Tests that with access control on, a lease and its session's keys belong to the user who created
+ * the lease.
+ */
 
 import { afterAll, beforeAll, describe, expect, it, test } from 'vitest';
 import { text, utf8 } from '../../holdfast/src/base/bytes.ts';
@@ -29,7 +32,9 @@ const USERS: Readonly<Record<string, readonly (readonly [type: number, prefix: s
 };
 
 let fixture: ServerFixture;
-/** Another server of the same store, which it reaches over the network: it cannot answer at once. */
+/**
+ * A second server that reaches the same store over the network, so it can't respond immediately.
+ */
 let other: RunningServer;
 const clients: Kv[] = [];
 
@@ -177,7 +182,7 @@ test.each(['leaver', 'acme/leaver'])(
   },
 );
 
-test('a user without write permission gets no lease, so that it cannot fill the store with them', async () => {
+test("a user without write permission can't create leases, which could fill the store", async () => {
   const kv = await as('reader');
   expect(await outcomeOf(kv.grantLease({ ttlMs: 60_000 }))).toBe('permission denied');
 });

@@ -1,6 +1,6 @@
 /**
- * Compares stores with the model on random histories. This is the short form of `npm run prove --
- * conformance`.
+ * Compares stores with the model on random histories. This is a short version of
+ * `npm run prove -- kv-conformance`.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

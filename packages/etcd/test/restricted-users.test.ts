@@ -1,4 +1,7 @@
-/** A user with exactly the permissions that docs/reference/server.md lists for a primitive can use that primitive, and no other. */
+/**
+ * Tests that the permissions listed for each primitive in docs/reference/server.md allow that
+ * primitive and no others.
+ */
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -106,7 +109,7 @@ it('a holder learns the reason of a forced release, and can acquire the lock aga
   await holder.withLock(NAME, () => {});
 });
 
-it('a holder notices that its key was deleted, also if it may not read another key of its lease', async () => {
+it("a holder notices that its key was deleted, even if it can't read another key on its lease", async () => {
   await using holder = await connectAs('lock');
   const grant = await holder.acquire(NAME);
   const { signal } = grant;

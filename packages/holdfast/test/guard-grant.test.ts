@@ -30,7 +30,7 @@ afterEach(async () => {
 const orders = (): Promise<FileGuard> => guardFiles(root, { lock: 'orders/{name}' });
 
 describe('a grant at a guard', () => {
-  it('is refused after a write under a later grant, also in its text form', async () => {
+  it('is rejected after a write under a newer grant, even when serialized', async () => {
     await using directory = await orders();
     const first = await client.acquire('orders/42');
     const texts = [String(first), JSON.stringify(first)];
@@ -218,7 +218,7 @@ describe('a grant at a guard', () => {
 describe('withLock', () => {
   const open = (more = {}) => guardFiles(root, { locks: client, lock: '{name}', ...more });
 
-  it('gives a handle that fails after the work has ended', async () => {
+  it('provides a handle that stops working once the callback finishes', async () => {
     await using files = await open();
     const dir = await files.withLock('a', (handle) => handle);
     await expect(dir.write('a', 'x')).rejects.toMatchObject({ code: 'closed' });
@@ -305,7 +305,7 @@ describe('withLock', () => {
   });
 });
 
-test('`markRetention` of one guard spares the leader at another, also for new resources', async () => {
+test("one guard's `markRetention` doesn't fence off another guard's leader, even for new resources", async () => {
   const clock = new ManualClock({ wallMs: Date.now() });
   await using forgetful = await guardHttp(root, { clock, markRetention: '1s' });
   await using config = await guardHttp(root, { clock, lock: 'leader' });
@@ -326,7 +326,7 @@ test('`markRetention` of one guard spares the leader at another, also for new re
   }
 });
 
-describe('a guard that is opened with another lock than before', () => {
+describe('a guard that is reopened with a different lock', () => {
   it('is refused, for files and for objects', async () => {
     await (await orders()).close();
     await (await orders()).close();

@@ -1,7 +1,7 @@
 /**
- * Every operation of every guard must fetch the key of a signed token before it verifies the signed token.
- * Otherwise it would refuse real holders after each key rotation. The tests of the Redis and
- * PostgreSQL guards cover the same.
+ * Tests that every guard operation fetches a signed token's key before verifying it. Otherwise,
+ * legitimate holders would be rejected after each key rotation. The Redis and PostgreSQL guards
+ * cover this in their own tests.
  */
 
 import { once } from 'node:events';

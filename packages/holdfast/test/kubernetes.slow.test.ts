@@ -1,4 +1,7 @@
-/** `holdfast/kubernetes` on a real API server, with the rights of the Role that we ship. */
+/**
+ * Tests `holdfast/kubernetes` against a real API server, using the permissions in the Role that we
+ * ship.
+ */
 import { execFile } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -56,7 +59,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   }
   const read = (name: string) => cluster.call('GET', `${LEASES}/${toObjectName(name)}`);
 
-  test('a try replaces a crashed holder, and does not believe its clock', async () => {
+  test("a nonblocking acquire replaces a crashed holder without trusting that holder's clock", async () => {
     const client = await open();
     const spec = {
       holderIdentity: 'go',
@@ -103,7 +106,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await expect(run('run', 'command', '--shared')).rejects.toThrow('only support elections');
   });
 
-  test('contenders take turns with rising tokens, and leave no Lease', async () => {
+  test("contenders take turns with increasing tokens, and don't leave a Lease behind", async () => {
     const [a, b] = [await open(), await open()];
     const tokens: number[] = [];
     const contend = (locks: KubernetesLockClient) =>
@@ -174,7 +177,7 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await expect(locks.acquire(['a', 'b'])).rejects.toMatchObject(UNSUPPORTED);
   });
 
-  test('a candidate goes on after lost answers', async () => {
+  test('a candidate recovers from lost responses', async () => {
     let saves = 0;
     class LossyApi extends LeaseApi {
       override async save(lease: Lease, signal: AbortSignal): Promise<Lease | undefined> {

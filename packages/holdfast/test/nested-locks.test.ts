@@ -1,4 +1,4 @@
-/** Calls that take a lock while another grant is held. Only the option `within` connects them. */
+/** Tests acquiring a lock while holding another. The two are only linked if you pass `within`. */
 
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
@@ -71,7 +71,7 @@ test.each<[string, (within?: Grant) => Promise<Grant>]>([
   ],
   ['semaphore', (within) => locks.semaphore('x', 1).acquire({ within })],
   ['election', (within) => locks.election('x').campaign({ within })],
-])('a %s does not wait for itself, also through a chain', async (_, acquire) => {
+])("a %s doesn't wait for itself, even through a chain", async (_, acquire) => {
   const within = await acquire();
   await expect(acquire(within)).rejects.toMatchObject(DEADLOCK);
   await expect(locks.withLock('between', acquire, { within })).rejects.toMatchObject(DEADLOCK);
@@ -141,7 +141,7 @@ test('several locks do not wait for one of them if the enclosing grant holds ano
   await expect(locks.acquire(['a', 'b'], { within })).rejects.toMatchObject(DEADLOCK);
 });
 
-test('the signal of the enclosing work aborts the inner work', async () => {
+test("the outer callback's signal aborts the inner callback", async () => {
   const caller = new AbortController();
   const inner = ({ signal }: Grant): unknown => {
     caller.abort('stop');

@@ -1,4 +1,7 @@
-/** Runs the code of docs/guides/queues.md with the real queues, and starts each job a second time while it still runs. */
+/**
+ * Runs the samples in docs/guides/queues.md against real queues, starting each job a second time
+ * while it's still running.
+ */
 import { readFileSync } from 'node:fs';
 import { Queue, Worker } from 'bullmq';
 import { transformSync } from 'esbuild';
@@ -87,7 +90,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
   async function runQueue(code: string): Promise<void> {
     const [second, both] = [deferred<void>(), deferred<void>()];
     let [started, ended] = [0, 0];
-    /** The first attempt goes on when the second one has ended. */
+    /** The first attempt resumes once the second finishes. */
     const sumUp = async (): Promise<number> => {
       if (++started === 1) await second.promise;
       return 100;
@@ -110,8 +113,8 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
   }
 
   /**
-   * Runs the job in two programs. The first one loses its lock in the first step, notices nothing, and goes on after the
-   * second one. Returns what became of it.
+   * Runs the job in two processes. The first loses its lock during the first step without noticing,
+   * and resumes after the second finishes. Returns the first process's outcome.
    */
   async function pauseWithinStep(common: string): Promise<unknown> {
     const code = common.replace('process.env.DATABASE_URL', `'${postgres.url}'`);
@@ -164,7 +167,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     expect(await countEffects()).toEqual([1, 1]);
   });
 
-  test('control: with the lock alone, its late write has an effect', async () => {
+  test('control: with only a lock, the stale write takes effect', async () => {
     const locked = `const once = (step, work) =>
       locks.withLock(step, async () => {
         await pause(step);

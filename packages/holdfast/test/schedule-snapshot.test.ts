@@ -1,4 +1,4 @@
-/** Redis saves snapshots by default, and goes back to the last one after a crash. */
+/** Tests schedules when Redis reverts to its last snapshot after a crash, as it does by default. */
 
 import { expect, onTestFinished, test } from 'vitest';
 import { makeOverdue, waitForResult } from '../../../test/support/schedules.ts';

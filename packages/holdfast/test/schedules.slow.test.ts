@@ -1,4 +1,7 @@
-/** Simulates schedules under faults, and runs the example of docs/guides/schedules.md. `npm run prove -- cron` simulates more. */
+/**
+ * Simulates schedules under faults, and runs the example in docs/guides/schedules.md. For a longer
+ * simulation, use `npm run prove -- cron`.
+ */
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';

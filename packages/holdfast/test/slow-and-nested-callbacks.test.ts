@@ -1,4 +1,7 @@
-/** `run` and `withLock` with work that is slow, hangs, or calls code that locks again without knowing it. */
+/**
+ * Tests `run` and `withLock` with callbacks that are slow, hang, or unknowingly acquire a lock
+ * again.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { freshDirectory } from '../../../test/support/servers/daemon.ts';

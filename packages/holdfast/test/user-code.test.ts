@@ -1,4 +1,7 @@
-/** The examples of docs/guides/testing.md: tests of user code on a backend with faults. */
+/**
+ * Runs the examples in docs/guides/testing.md, which test application code against a faulty
+ * backend.
+ */
 import { expect, it } from 'vitest';
 import { connect, type LockClient } from '../src/index.ts';
 import {
@@ -34,7 +37,7 @@ async function totalAfterRetry(charge: Charge): Promise<string | undefined> {
   return (await locks.cell('total').get())?.value;
 }
 
-it('a charge counts once, even if it is repeated after an unknown outcome', async () => {
+it("a charge is applied once, even if it's retried after an unknown outcome", async () => {
   expect(await totalAfterRetry(charging({ remembers: true }))).toBe('1');
 });
 

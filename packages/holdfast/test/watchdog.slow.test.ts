@@ -1,4 +1,4 @@
-/** The watchdog in a real process whose event loop is blocked. */
+/** Tests the watchdog in a real process whose event loop is blocked. */
 
 import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -157,7 +157,7 @@ describe('the watchdog', () => {
     expect(result.output).toContain('survived a lost grant');
   });
 
-  test('ends a process that stands still past its deadline while it holds something', () => {
+  test('kills a process that stays blocked past its deadline while holding a lock', () => {
     expect(result.signal).toBe('SIGKILL');
     expect(result.output).not.toContain('survived with a grant');
     expect(result.output).toMatch(

@@ -55,7 +55,7 @@ export async function startEcho(
 }
 
 /**
- * The key selects the behaviour: `throw`, `compacted`, `never` and `later`. Any other key is
+ * The keys `throw`, `compacted`, `never`, and `later` trigger special behavior. Any other key is
  * echoed.
  */
 function serveKv(grpc: GrpcServer, log: EchoLog): void {

@@ -1,7 +1,7 @@
 /**
- * The garbage of a call must not reach the old generation. A `Set` or `Map` through which every
- * call passes keeps its dead entries alive until the next full collection (see `UnorderedSet`). Two of
- * them once cost a client a quarter of its throughput.
+ * Tests that per-call garbage isn't promoted to V8's old generation. A `Set` or `Map` that every
+ * call passes through retains deleted entries until the next full collection (see `UnorderedSet`).
+ * Two such collections once cost the client a quarter of its throughput.
  */
 import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';

@@ -1,4 +1,4 @@
-/** Tests our gRPC client with our gRPC server: every way in which a call can end. */
+/** Tests our gRPC client against our gRPC server, covering every way a call can finish. */
 import { getEventListeners } from 'node:events';
 import { Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
@@ -167,7 +167,7 @@ describe('a stream', () => {
     expect(ids).toEqual(Array.from({ length: 500 }, (_, i) => BigInt(i + 1)));
   });
 
-  test('sends nothing after its end, also if the client connects later', async () => {
+  test("sends nothing once it's finished, even if the client connects later", async () => {
     const later = new GrpcClient({ port: echo.server.port });
     const call = later.stream(LeaseService.LeaseKeepAlive);
     call.send({ ID: 1n });
@@ -285,7 +285,7 @@ describe('a connection', () => {
     await Promise.all(calls);
   });
 
-  test('that is destroyed fails the calls under way', async () => {
+  test("fails its in-flight calls when it's destroyed", async () => {
     const other = new GrpcClient({ port: echo.server.port });
     const work = failure(other.unary(KVService.Range, { key: utf8('never') }));
     await expect.poll(() => echo.grpc.active).toBe(1);

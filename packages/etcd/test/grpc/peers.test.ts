@@ -68,7 +68,7 @@ describe('@grpc/grpc-js', () => {
     expect(all[0]!.header).toMatchObject({ cluster_id: '14841639068965178418', revision: '5' });
   });
 
-  test('receives the code and text of an error, also for an unknown method', async () => {
+  test('receives the error code and message, even for an unknown method', async () => {
     const error = (await range('compacted').catch((e: unknown) => e)) as ServiceError;
     expect([error.code, error.details]).toEqual([
       11,

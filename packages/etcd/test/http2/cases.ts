@@ -1,7 +1,7 @@
 /**
- * The rules of the HTTP/2 and HPACK standards, one case each: the bytes of the peer, and the
- * expected events and output. The tests run the cases on our implementation. `packages/etcd/test/experiments/like-etcd/http2.ts` also
- * runs them on deliberately broken copies, which they must detect.
+ * One test case per rule in the HTTP/2 and HPACK standards. Each gives the bytes that the peer
+ * sends, and the expected events and output. `packages/etcd/test/experiments/like-etcd/http2.ts`
+ * also checks that these cases catch deliberately broken implementations.
  */
 import { EMPTY, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import type { Role } from '../../src/wire/http2/connection.ts';
@@ -237,7 +237,7 @@ const STATES: readonly Case[] = [
   },
   {
     section: '5.1',
-    rule: 'what was under way when we reset a stream is ignored, and compression stays in step',
+    rule: 'frames in flight when we reset a stream are ignored, and compression stays in sync',
     role: 'server',
     options: { above: { onHeaders: (stream) => stream.id === 1 && stream.reset(8) } },
     play: (s) => {
@@ -666,7 +666,7 @@ const FLOW: readonly Case[] = [
   },
   {
     section: '6.9.1',
-    rule: 'we never send more than the windows of the peer admit, and go on when they open',
+    rule: "we never exceed the peer's flow-control windows, and resume when they open",
     role: 'server',
     options: {
       above: {

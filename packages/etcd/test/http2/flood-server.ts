@@ -1,6 +1,6 @@
 /**
- * The attacked server, in its own process, so that its memory can be measured. It sends its ports
- * once over IPC, and its memory and event loop delay on request.
+ * The flood target, which runs in its own process so that its memory can be measured. It sends its
+ * ports over IPC at startup, and reports memory use and event loop delay on request.
  */
 import { readFileSync } from 'node:fs';
 import { monitorEventLoopDelay } from 'node:perf_hooks';

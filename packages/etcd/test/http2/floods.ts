@@ -26,7 +26,7 @@ export interface Flood {
   readonly tls?: boolean;
   /** The attacker does not read the responses. */
   readonly ignoresResponses?: boolean;
-  /** The pause between turns. */
+  /** The delay between rounds. */
   readonly everyMs?: number;
   /** Sends neither preface nor SETTINGS. */
   readonly raw?: boolean;

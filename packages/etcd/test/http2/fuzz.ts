@@ -1,7 +1,7 @@
 /**
- * Fuzzes the HTTP/2 state machine. Each target derives one input from a seed. It throws if
- * something happens that no input may cause: an exception, a stream that ends twice or never,
- * output that is not a sequence of frames, or excessive memory or time.
+ * Fuzzes the HTTP/2 state machine. Each target derives an input from a seed, and throws if it
+ * causes an exception, a stream that closes twice or never, malformed output, or excessive memory
+ * or time use.
  */
 
 import { heartbeat } from '../../../../test/support/fuzz-checks.ts';
@@ -155,7 +155,8 @@ function watched(role: Role, random: Random, make?: MakeConnection): Watch {
         answer(stream);
       },
       onReset(stream) {
-        // A reset may follow the end of the peer's data, because the response is still under way.
+        // A reset can arrive after the peer finishes sending, because the response is still in
+        // progress.
         demand(ended.get(stream) !== 'reset', `stream ${stream.id} was reset twice`);
         ended.set(stream, 'reset');
       },
@@ -243,7 +244,7 @@ function fuzzConnections(random: Random, make?: MakeConnection): void {
   feed(role, random.chance(0.3) ? sound : mutate(sound, random), random, make);
 }
 
-/** Sends random bytes in place of the connection preface. */
+/** Sends random bytes instead of the connection preface. */
 function fuzzBeginnings(random: Random, make?: MakeConnection): void {
   const role: Role = random.chance(0.5) ? 'server' : 'client';
   const start = random.chance(0.5) ? mutate(PREFACE, random) : random.bytes(random.integer(0, 60));

@@ -1,6 +1,6 @@
 /**
- * Makes deliberately broken copies of the HTTP/2 implementation, with one change each, and loads
- * them beside the real one.
+ * Creates copies of the HTTP/2 implementation with one planted bug each, and loads them alongside
+ * the original.
  */
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';

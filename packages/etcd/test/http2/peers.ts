@@ -329,7 +329,7 @@ const NODE: readonly PeerCheck[] = [
       });
       stream.end('b');
       await new Promise((resolve) => stream.on('end', resolve));
-      expect(text === 'ab', `the stream under way was cut: ${text}`);
+      expect(text === 'ab', `the in-flight stream was cut off: ${text}`);
       await drained;
     },
   },
@@ -356,7 +356,7 @@ const NODE: readonly PeerCheck[] = [
         outcomes.push(await Promise.race([late.catch((error: unknown) => error), tick()]));
       }
       stream.end('done');
-      expect((await first).body.length === 4, 'the call under way was cut');
+      expect((await first).body.length === 4, 'the in-flight call was cut off');
       session.destroy();
       for (const outcome of outcomes) {
         const rejected = HoldfastError.is(outcome) && outcome.outcome === 'rejected';

@@ -191,7 +191,7 @@ describe('partitions, watches and leases', () => {
     expect(partition.hits).toBe(1);
   });
 
-  it('loses an answer that is on its way when the partition begins', async () => {
+  it("drops a response that's in flight when the partition starts", async () => {
     kv.inject(onMethod('txn', delayResponse(100)));
     const work = kv.txn(put('1'));
     await turn();

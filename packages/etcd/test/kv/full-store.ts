@@ -1,4 +1,4 @@
-/** Simulates a store that runs out of space, with the behaviour of etcd. */
+/** Simulates how etcd behaves when it runs out of space. */
 
 import { binaryString } from '../../../holdfast/src/base/bytes.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';

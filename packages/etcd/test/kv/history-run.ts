@@ -1,8 +1,8 @@
 /**
- * Runs one history on a store and on the reference model, and throws at the first difference.
+ * Runs a history on both a store and the reference model, and throws at the first mismatch.
  *
- * Time passes only as the history says, plus one millisecond after each step. So no two leases
- * expire at the same moment, and their order is defined.
+ * Time only advances when the history says so, plus one millisecond per step. The extra millisecond
+ * keeps leases from expiring at the same time, so their order is well defined.
  */
 
 import { expectEqual, fail, show } from '../../../../test/suites/expect.ts';

@@ -1,7 +1,7 @@
 /**
- * The steps of random histories as data. Steps refer to keys, leases, watches and revisions by
- * small numbers, which are resolved when a step runs. So any subset of the steps is a valid
- * history, which allows fast-check to shrink it.
+ * Represents the steps in a random history as data. Steps refer to keys, leases, watches, and
+ * revisions by small numbers that are resolved when the step runs. That makes any subset of steps a
+ * valid history, so fast-check can shrink it.
  */
 
 import { concatBytes, utf8 } from '../../../holdfast/src/base/bytes.ts';

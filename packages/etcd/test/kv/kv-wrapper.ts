@@ -1,7 +1,4 @@
-/**
- * A store that passes all calls on to another one. Subclasses override the calls that they
- * change.
- */
+/** A store that forwards every call to another store. Subclasses override individual methods. */
 import type {
   CallOptions,
   Capabilities,

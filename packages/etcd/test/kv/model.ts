@@ -1,10 +1,10 @@
 /**
- * A reference model of the kv contract, deliberately simple. It keeps one list of all changes
- * and answers every request by reading it from the start. Nothing is indexed, cached or removed, so
- * the model is slow and obviously correct. Stores are compared with it on random histories.
+ * A deliberately simple reference model of the key-value contract, which stores are compared with
+ * on random histories. It keeps a single list of changes and scans it for every request. Nothing is
+ * indexed, cached, or removed, so it's slow but easy to verify.
  *
- * Where the contract allows several results, so does the model: `Refusal` carries every valid reason, and
- * `acceptsRange` accepts any order of pairs that tie on the sort target.
+ * Where the contract allows several results, so does the model. `Refusal` carries every valid
+ * reason, and `acceptsRange` accepts ties in any order.
  */
 
 import { type Bytes, compareBytes, EMPTY, equalBytes } from '../../../holdfast/src/base/bytes.ts';

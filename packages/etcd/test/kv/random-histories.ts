@@ -1,8 +1,6 @@
 /**
- * Compares a store with the reference model on random histories.
- *
- * A failing history is shrunk to a short one, and reported with its seed. This is the only shipped file
- * that uses fast-check, an optional peer dependency of the package.
+ * Compares a store with the reference model on random histories. A failing history is shrunk by
+ * fast-check and reported with its seed.
  */
 
 import fc from 'fast-check';

@@ -1,9 +1,9 @@
 /**
- * The rules of a watch as small pure functions. Each one compares the request and the received
- * batches with a replay of all changes, and returns a description of the violation, or undefined.
+ * Pure functions that check the rules for watches. Each compares a request and the batches it
+ * received with a replay of all changes, and returns a description of the violation, if any.
  *
- * The validators need only the recorded batches. So they apply to every store, also across
- * restarts and faults.
+ * The validators only need the recorded batches, so they work with any store, even across restarts
+ * and faults.
  */
 
 import { binaryString, compareBytes, equalBytes } from '../../../holdfast/src/base/bytes.ts';

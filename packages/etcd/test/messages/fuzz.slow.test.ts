@@ -1,6 +1,4 @@
-/**
- * The short form of `npm run prove -- fuzz-messages`. If another seed fails, that is a bug, too.
- */
+/** A short version of `npm run prove -- fuzz-messages`. It should pass with any seed. */
 import { describe, expect, test } from 'vitest';
 import { runChecked } from '../../../../test/support/fuzz-checks.ts';
 import { fuzz, TARGETS } from './fuzz.ts';

@@ -1,7 +1,7 @@
 /**
- * Fuzzes the parsers above HTTP/2: gRPC framing, every message, JSON, and header fields. Each
- * target derives one input from a seed. It throws if something happens that no input may cause: an
- * unexpected error, a value that changes in a round trip, or excessive memory.
+ * Fuzzes the parsers on top of HTTP/2: gRPC framing, every message type, JSON, and header fields.
+ * Each target derives an input from a seed, and throws if it causes an unexpected error, a value
+ * that doesn't survive a round trip, or excessive memory use.
  */
 
 import { heartbeat } from '../../../../test/support/fuzz-checks.ts';

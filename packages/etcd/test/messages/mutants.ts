@@ -1,6 +1,5 @@
 /**
- * Makes deliberately broken copies of the parsers, with one change each, and loads them beside the
- * real ones.
+ * Creates copies of the parsers with one planted bug each, and loads them alongside the originals.
  */
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';

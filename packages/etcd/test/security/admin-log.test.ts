@@ -1,4 +1,4 @@
-/** Tests the lines that a server logs about administrative acts. */
+/** Tests how the server logs administrative actions. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';

@@ -1,4 +1,4 @@
-/** Commands and clients take a CA and a client certificate from their URL. */
+/** Tests that commands and clients load the CA and client certificate specified in their URL. */
 import { copyFileSync, rmSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';

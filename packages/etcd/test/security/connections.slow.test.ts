@@ -1,4 +1,7 @@
-/** Clients that occupy all connections of a server or of an address must not exclude other users. */
+/**
+ * Tests that exhausting the per-server or per-address connection limit doesn't lock out other
+ * users.
+ */
 import { once } from 'node:events';
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { connect } from 'node:net';
@@ -29,7 +32,7 @@ async function connectionsOf({ server }: ServerFixture): Promise<number> {
   return Number(/^holdfast_connections (\d+)/m.exec(await server.metrics!.render())![1]);
 }
 
-/** Opens a stream. Without a token it sends no message. */
+/** Opens a stream, and only sends a message if there's a token. */
 async function overHttp2(token?: string): Promise<void> {
   const session: ClientHttp2Session = connectHttp2(fixture.server.url);
   cleanups.push(() => session.destroy());
@@ -101,7 +104,7 @@ test.each(CASES)(
 );
 
 test.each(CASES)(
-  'a user with all connections of $of over $over keeps no other user out',
+  "a user who holds all connections of $of over $over can't lock out other users",
   async ({ limit, begin }) => {
     fixture = await (await ServerFixture.open(limit)).withAccessControl();
     const token = await fixture.token('eve');

@@ -1,6 +1,6 @@
 /**
- * Requests of a few megabytes that encode millions of objects must be refused before the objects
- * are created.
+ * Tests that a request that packs millions of objects into a few megabytes is rejected before the
+ * objects are allocated.
  */
 
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';

@@ -1,6 +1,6 @@
 /**
- * Checks that every method refuses callers without a login and users without permission, over gRPC
- * and JSON.
+ * Tests that every method rejects unauthenticated and unauthorized callers, over both gRPC and
+ * JSON.
  */
 
 import { request as httpRequest } from 'node:http';
@@ -18,7 +18,7 @@ import { PASSWORDS, refusedCall, refusedJson, ServerFixture } from './server-fix
 
 const METHOD_BY_PATH = new Map(METHODS.map((method) => [method.path, method]));
 
-/** Methods that need no login. */
+/** Methods that don't require authentication. */
 const OPEN_TO_ALL = new Set([
   '/etcdserverpb.Auth/Authenticate',
   '/grpc.health.v1.Health/Check',
@@ -121,15 +121,18 @@ describe('every method of every service descriptor denies the unauthenticated ca
     }
   });
 
-  test.each([...OPEN_TO_ALL])('%s needs no login and ignores an expired token', async (path) => {
-    const method = METHOD_BY_PATH.get(path)!;
-    const request = method === AuthService.Authenticate ? ANN : {};
-    const client = fixture.client({ metadata: [['token', 'expired']] });
-    expect(await refusedCall(client, method, request)).toBeUndefined();
-    for (const json of method.json) {
-      expect(await refusedJson(fixture, json, method, request, 'expired')).toBeUndefined();
-    }
-  });
+  test.each([...OPEN_TO_ALL])(
+    '%s works without authentication and ignores an expired token',
+    async (path) => {
+      const method = METHOD_BY_PATH.get(path)!;
+      const request = method === AuthService.Authenticate ? ANN : {};
+      const client = fixture.client({ metadata: [['token', 'expired']] });
+      expect(await refusedCall(client, method, request)).toBeUndefined();
+      for (const json of method.json) {
+        expect(await refusedJson(fixture, json, method, request, 'expired')).toBeUndefined();
+      }
+    },
+  );
 
   test('a method whose permission depends on its argument is denied with other arguments', async () => {
     const alarm = METHOD_BY_PATH.get('/etcdserverpb.Maintenance/Alarm')!;

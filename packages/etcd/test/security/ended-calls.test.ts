@@ -1,4 +1,7 @@
-/** A handler must end with its call, however the call ends. Otherwise it would stay in memory for good. */
+/**
+ * Tests that a handler stops whenever its call finishes, for any reason. Otherwise, it would leak
+ * memory.
+ */
 import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
 import { connect } from 'node:net';

@@ -1,4 +1,7 @@
-/** Tests servers in front of a real etcd that they cannot reach, that has lost its quorum, or that a tenant tries to fill. */
+/**
+ * Tests our server in front of a real etcd that's unreachable, has lost quorum, or is being filled
+ * by a tenant.
+ */
 
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
@@ -96,8 +99,9 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
       [LeaseService.LeaseGrant, { TTL: 60 }],
     ];
     const link = await linkTo(etcd.port);
-    // Each call has its own server, which learns of the deletion through nothing else: its clock stands still, and its
-    // watch of the users reports nothing, as when that watch is resumed last.
+    // Each call gets its own server, which has no other way to learn about the deletion. Its clock
+    // is frozen, and its watch on the users reports nothing, as if that watch were the last to
+    // resume.
     const annAtNewServer = async (): Promise<GrpcClient> => {
       const kv = await kvAt(link.port);
       const watch = kv.watch.bind(kv);

@@ -1,4 +1,6 @@
-/** A connection whose client leaves long answers unread, until no further call may begin on it. */
+/**
+ * Tests a client that leaves large responses unread until its connection can't accept new calls.
+ */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';

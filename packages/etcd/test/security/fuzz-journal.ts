@@ -1,7 +1,7 @@
 /**
- * Alters journals and determines independently which batches a reader may return: all of them, or
- * those before a batch that a crash can have torn. So it detects a reader that drops more, and one
- * that refuses what a crash can leave.
+ * Corrupts journals and independently works out which batches a reader may return: either all of
+ * them, or everything before a batch that a crash could have torn. This catches readers that drop
+ * too much, and readers that reject a journal left by a crash.
  */
 import { createHash } from 'node:crypto';
 import { cp, mkdir, readFile, writeFile } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** The short form of `npm run prove -- fuzz-records`. If another seed fails, that is a bug, too. */
+/** A short version of `npm run prove -- fuzz-records`. It should pass with any seed. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,7 +1,7 @@
 /**
- * Fuzzes the readers of stored data: a journal, a checkpoint, the changes in a batch, and a backup.
- * A valid file is altered. The reader must return the original contents or refuse with a
- * `HoldfastError`. For journals, `fuzz-journal.ts` determines the permitted results exactly.
+ * Fuzzes the readers for journals, checkpoints, batches, and backups by corrupting valid files. A
+ * reader must either return the original contents or throw a `HoldfastError`. For journals,
+ * `fuzz-journal.ts` determines exactly which results are allowed.
  */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';

@@ -1,7 +1,7 @@
 /**
- * Fuzzes the verification of signed tokens. Signed tokens of several servers are altered, mixed and presented
- * for other resources. A reference model that knows every issued signed token determines the expected
- * result.
+ * Fuzzes signed token verification. Tokens from several servers are tampered with, spliced
+ * together, and presented for the wrong resource. A reference model that knows every issued token
+ * determines the expected result.
  */
 
 import { createHmac } from 'node:crypto';

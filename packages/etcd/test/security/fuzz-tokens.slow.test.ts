@@ -1,4 +1,4 @@
-/** The short form of `npm run prove -- fuzz-tokens`. If another seed fails, that is a bug, too. */
+/** A short version of `npm run prove -- fuzz-tokens`. It should pass with any seed. */
 import { describe, expect, test } from 'vitest';
 import { runChecked } from '../../../../test/support/fuzz-checks.ts';
 import { fuzzTokens, PLANTED, TOKENS_TARGETS } from './fuzz-tokens.ts';

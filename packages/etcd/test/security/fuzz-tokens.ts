@@ -1,7 +1,7 @@
 /**
- * Fuzzes the checks of credentials: the signed tokens of the server (JWT), and fencing tokens in
- * request headers. Valid tokens are altered, mixed, forged and presented too late. A
- * reference model that knows every issued token determines the expected result.
+ * Fuzzes credential validation for the server's JWTs and for fencing tokens in request headers.
+ * Tokens are tampered with, spliced together, forged, and presented too late. A reference model
+ * that knows every issued token determines the expected result.
  */
 
 import { createHmac, createSecretKey } from 'node:crypto';

@@ -1,4 +1,7 @@
-/** No budget counts what an idle HTTP/2 connection keeps, so it must stay small after any input. */
+/**
+ * Tests that an idle HTTP/2 connection retains little memory after any input, because that memory
+ * doesn't count toward any budget.
+ */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { setFlagsFromString } from 'node:v8';
@@ -26,7 +29,7 @@ const shortPaths = (round: number): number[] =>
 const eightRounds = (blocks: (round: number) => number[][]): number[][] =>
   Array.from({ length: 8 }, (_, round) => blocks(round)).flat();
 
-/** Header blocks, each on a stream of its own. */
+/** Header blocks, each sent on its own stream. */
 const INPUTS: Readonly<Record<string, number[][]>> = {
   'blocks with many short fields': eightRounds((round) => [shortPaths(round)]),
   'blocks that refer to tables which are replaced': eightRounds((round) => [

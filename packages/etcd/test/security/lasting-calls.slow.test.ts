@@ -60,7 +60,7 @@ test.each([
   ['waiting candidate with a value of many frames', 120],
   ['watch of the health', 6],
 ])('each %s counts with at least %i KiB', async (what, kib) => {
-  // Its clock stands still, so it sends no pings.
+  // Its clock is frozen, so it doesn't send pings.
   const client = fixture.client({ clock: new ManualClock() });
   for (let i = 0; i < CALLS; i++) begin[what]!(client);
   const { clientMemory } = fixture.server.backend;
@@ -96,7 +96,7 @@ async function retainedBytes(keep: () => Promise<unknown>): Promise<number> {
 
 const LONG = 2 ** 18;
 
-test('a watch of the health keeps no name that a stranger made up', async () => {
+test("a health watch doesn't retain an unknown service name", async () => {
   const handler = healthService(new Availability()).find(({ kind }) => kind === 'stream');
   if (handler?.kind !== 'stream') throw new Error('Health has a stream');
   const call = { signal: new AbortController().signal } as Call;
@@ -128,7 +128,7 @@ test('a stream keeps nothing of the requests that it has handed on', async () =>
 
 test('requests that wait in a stream take about the memory that is counted for them', async () => {
   const grpc = new GrpcServer();
-  // This handler takes no request.
+  // This handler doesn't read any requests.
   grpc.bidiStream(WatchService.Watch, async function* () {
     yield await new Promise<never>(() => {});
   });

@@ -1,4 +1,4 @@
-/** The names of the keys of a lease are visible only to users that may read them. */
+/** Tests that the keys attached to a lease are only listed for users who can read them. */
 import { expect, test } from 'vitest';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import type { Kv } from '../../src/kv/contract.ts';

@@ -1,4 +1,4 @@
-/** Clients must not be able to fill the disk of a server with its log. */
+/** Tests that clients can't fill the server's disk by flooding its log. */
 import { afterEach, expect, test } from 'vitest';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';

@@ -1,4 +1,7 @@
-/** The store syncs its files on the thread pool of Node.js, so hashes there would let strangers delay every write. */
+/**
+ * Tests that password hashing stays off the Node.js thread pool. The store syncs files on that
+ * pool, so hashing there would let unauthenticated clients delay every write.
+ */
 import { execFileSync } from 'node:child_process';
 import { closeSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { open, stat } from 'node:fs/promises';

@@ -94,7 +94,7 @@ describe('records', () => {
     expect(fixture.server.backend.access.state).toBe(before);
   });
 
-  test('random bytes in place of users and roles never disable access control', async () => {
+  test('replacing users and roles with random bytes never disables access control', async () => {
     const random = seededRandom(20_260);
     for (let round = 0; round < 200; round++) {
       const value = Uint8Array.from({ length: random.integer(0, 60) }, () =>

@@ -29,7 +29,7 @@ describe.skipIf(!installed('etcd'))('before an etcd', () => {
     await etcd?.stop();
   });
 
-  test('two servers sign as one backend, also after one of them rotates the keys', async () => {
+  test('two servers sign as one backend, even after one of them rotates the keys', async () => {
     const [a, b] = servers as [RunningServer, RunningServer];
     const keys = await fetchSigningKeys(b.url);
     const locks = await connect(`etcd://127.0.0.1:${a.port}`);

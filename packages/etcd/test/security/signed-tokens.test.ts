@@ -1,6 +1,6 @@
 /**
- * Tests signed tokens end to end. A server signs tokens, a client holds the lock, and an HTTP guard
- * that knows only the public keys of the server admits valid signed tokens and nothing else.
+ * Tests signed tokens end to end. A server signs tokens for a client that holds the lock. An HTTP
+ * guard that only has the server's public keys must accept valid tokens and reject everything else.
  */
 
 import { createServer, type Server } from 'node:http';
@@ -144,7 +144,7 @@ describe('a guard that requires signed tokens', () => {
     expect(service.effects).toEqual(['invented']);
   });
 
-  test('refuses a signed token of another resource, and with a name of its own admits it', async () => {
+  test('only accepts a signed token that was issued for its resource', async () => {
     const locks = await client();
     const other = await locks.acquire('a/invoices');
     const service = await guarded({ keys: await serverKeys(), required: true }, clockAt());
@@ -238,7 +238,7 @@ describe('a guard that requires signed tokens', () => {
     expect(service.effects).toEqual(['new key']);
   });
 
-  test('goes on with the keys it has while the server is away', async () => {
+  test('keeps using cached keys while the server is down', async () => {
     const clock = clockAt();
     const keys = await serverKeys(clock);
     const service = await guarded({ keys, required: true }, clock);
@@ -305,7 +305,7 @@ describe('the server signs only what is true', () => {
     const unheld = utf8('a/plain/7a3f');
     await fixture.client().unary(KVService.Put, { key: unheld });
     expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0 })).toBe('lock-lost');
-    // The key names another lease than the one it is attached to.
+    // The lease in the key's name isn't the lease that it's attached to.
     const posing = utf8('a/posing/7a3f');
     await fixture.client().unary(KVService.Put, { key: posing, lease });
     expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('lock-lost');

@@ -214,7 +214,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   });
 
   test.each(['TLSv1.2', 'TLSv1.3'] as const)(
-    'a client certificate is checked for each connection, also with %s',
+    'a client certificate is checked for each connection, even with %s',
     async (maxVersion) => {
       await using fixture = await ServerFixture.open({ tls: mutual() });
       const { port } = fixture.server;

@@ -1,6 +1,6 @@
 /**
- * Clients that do not finish their requests, or do not read the responses, must exhaust only their
- * own part of the memory budget. Other requests must always succeed.
+ * Tests that clients that leave requests unfinished or responses unread only exhaust their own
+ * share of the memory budget. Other requests must still succeed.
  */
 import { once } from 'node:events';
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
@@ -77,7 +77,7 @@ async function honestPut(): Promise<void> {
 }
 
 describe('a client that does not finish', () => {
-  test.each(Object.entries(BEGUN))('%s shuts out no request of 100 KB', async (_what, begin) => {
+  test.each(Object.entries(BEGUN))('%s does not block a 100 KB request', async (_what, begin) => {
     const clock = new ManualClock();
     fixture = await ServerFixture.open({ clock, clientMemoryBytesMax: 8 * MIB });
     const attackers = Array.from({ length: ATTACKERS }, begin);

@@ -1,6 +1,6 @@
 /**
- * A client that repeatedly requests all keys and never reads the responses may cost the server only
- * a few of these reads.
+ * Tests that if a client keeps requesting all keys without reading the responses, the server only
+ * executes a few of those reads.
  */
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { afterEach, expect, test } from 'vitest';

@@ -40,7 +40,7 @@ function program(): string {
     console.log(JSON.stringify({ during: [...during], after }));`;
 }
 
-test('a store goes on when its process can open no more files for a while', () => {
+test('a store survives temporarily running out of file descriptors', () => {
   const node = [process.execPath, '--input-type=module', '--eval', program()];
   const limited = ['-c', 'ulimit -n 100; exec "$@"', 'sh', ...node];
   const { stdout, stderr } = spawnSync('sh', limited, { encoding: 'utf8', timeout: 50_000 });

@@ -1,4 +1,7 @@
-/** A process that takes over a large store waits neither for a checkpoint of the former owner nor for its own. */
+/**
+ * Tests that a process can take over a large store without waiting for its own checkpoint or the
+ * previous owner's.
+ */
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -53,7 +56,7 @@ test('an owner that closes a large store ends its checkpoint early and writes no
   await next.close();
 });
 
-test('a store that prepares to close writes a checkpoint while commits go on, and loses none', async () => {
+test("a store that's preparing to close writes a checkpoint without losing concurrent commits", async () => {
   const first = await openFileKv(directory, SIZES);
   for (let i = 0; i < 9; i++) await put(first, `large${i}`, 1_000_000);
   const before = checkpointsIn(directory);

@@ -44,7 +44,7 @@ test('a table that has become small gives its disk space back', async () => {
   expect(await write(1, 3)).toBeLessThan(most / 2);
 });
 
-test('writes wait for no checkpoint, also when the table outgrows its disk space meanwhile', async () => {
+test("writes don't wait for a checkpoint, even if the table outgrows its disk space", async () => {
   const kv = await openFileKv(path, { checkpointEveryBytes: 2 ** 20, retainRevisions: 1 });
   const ended = deferred<void>();
   const write = vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);

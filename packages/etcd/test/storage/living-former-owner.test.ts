@@ -1,4 +1,7 @@
-/** If a former owner continues while its successor loads the store, files can look damaged or be missing once. */
+/**
+ * Tests loading a store while its previous owner is still running, which can briefly make files
+ * look corrupt or missing.
+ */
 import {
   closeSync,
   lstatSync,

@@ -1,4 +1,4 @@
-/** Crashes at moments that are hard to hit: the store opens, with all acknowledged changes. */
+/** Tests crashes at hard-to-hit moments. The store must reopen with every acknowledged change. */
 import {
   closeSync,
   cpSync,
@@ -104,7 +104,7 @@ test('the same where the segment before is gone, too', async () => {
   expect(await countKeys()).toBe(1);
 });
 
-test('a checkpoint that a stopped owner publishes late, after its successor has begun', async () => {
+test('a checkpoint that a paused owner publishes after its successor starts', async () => {
   const first = await openFileKv(directory, { role: 'shared' });
   await put(first, 'k1');
   const { table, position } = await loadStore(directory, SERVER_FORMAT);
@@ -348,7 +348,7 @@ describe('a lease that is not renewed', () => {
     expect(await isAlive()).toBe(false);
   });
 
-  test('has its full time again with a renewal, also after a restart', async () => {
+  test('gets its full TTL back when renewed, even after a restart', async () => {
     const clock = new Machine();
     const first = await openFileKv(directory, { clock });
     const { id } = await first.grantLease({ ttlMs: TTL_MS });
@@ -365,7 +365,7 @@ describe('a lease that is not renewed', () => {
   });
 });
 
-test('one backup that is restored on two machines grants no token twice', async () => {
+test('restoring one backup on two machines never issues the same token twice', async () => {
   const origin = await openFileKv(directory);
   await put(origin, 'k');
   const backup: Uint8Array[] = [];
@@ -382,7 +382,7 @@ test('one backup that is restored on two machines grants no token twice', async 
     return tokenAt(header, header.revision);
   };
   const first = await grantAfterRestore('first');
-  // Control: while the clock stands still, another restore grants the same token.
+  // Control: with the clock frozen, a second restore issues the same token.
   expect(await grantAfterRestore('copy')).toBe(first);
   clock.advance(1_000);
   expect(await grantAfterRestore('second')).toBeGreaterThan(first);
@@ -488,7 +488,7 @@ test('a store whose directory can no longer be reached stops, and does not end i
   await put(kv, 'k');
   const moved = `${directory}-moved`;
   renameSync(directory, moved);
-  // A path through this link fails with another error than a missing file.
+  // A path through this link fails with an error other than "file not found".
   symlinkSync(directory, directory);
   try {
     await expect(put(kv, 'k')).rejects.toMatchObject({ code: 'storage-failed' });

@@ -1,4 +1,7 @@
-/** Directories that cannot be opened. Each gets a specific error, every time, and its data is not changed. */
+/**
+ * Tests directories that can't be opened. Each must consistently fail with a specific error and
+ * leave the data unchanged.
+ */
 
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -341,8 +344,8 @@ test('a store opens again after requests that change many large values with few 
 });
 
 /**
- * Opens the store ten times as another user, in a process of its own, and lists the different answers. `group` is
- * one more group of that user.
+ * Opens the store ten times as another user in a separate process, and returns the distinct
+ * results. `group` is a supplementary group for that user.
  */
 function openAs(uid: number, gid: number, group = gid): string[] {
   const program = `
@@ -463,7 +466,7 @@ test('a checkpoint of the former directory does not replace a store that was res
   const target = join(scratch, 'restored');
   await restore(old.operator.backup(), target);
   await old.close();
-  // As in a store that has had many owners, the checkpoint needs no journal.
+  // As in a store that has had many owners, the checkpoint doesn't depend on a journal.
   await restore(await backupOf(path), path);
   const restored = await openFileKv(target, SIZES);
   await put(restored, 'new');

@@ -1,4 +1,4 @@
-/** The epoch number and the tokens of a restored store, and restores that are refused. */
+/** Tests a restored store's epoch number and tokens, and the cases where a restore is rejected. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -83,7 +83,7 @@ test('a restore may reach the last epoch number, and changes nothing if it would
   );
 });
 
-test('tokens rise when a snapshot from before a restore is written into the same files', async () => {
+test('tokens keep increasing when a pre-restore snapshot is written into the same files', async () => {
   const grant = async (): Promise<{ token: number; epochNumber: number }> => {
     await using kv = await openFileKv(path);
     const { header } = await kv.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });

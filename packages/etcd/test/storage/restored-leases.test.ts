@@ -1,4 +1,7 @@
-/** A second restore on one day keeps the epoch number, so only the leases show that data was lost. */
+/**
+ * Tests a second restore on the same day. The epoch number doesn't change, so only the leases
+ * reveal that data was lost.
+ */
 import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -51,7 +54,7 @@ test('after an interrupted restore, the epoch number does not pass that of the n
   await kv.close();
 });
 
-test('tokens rise after a second restore, although the clock was ahead in between', async () => {
+test('tokens keep increasing after a second restore, even if the clock ran ahead in between', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   const nextToken = async (): Promise<number> => {

@@ -1,4 +1,4 @@
-/** A disk that reports at a sync that it is full, as thin-provisioned volumes do. */
+/** Tests a disk that only reports that it's full during a sync, as thin-provisioned volumes do. */
 import fs, { mkdtempSync, rmSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';

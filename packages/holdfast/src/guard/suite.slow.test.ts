@@ -172,13 +172,13 @@ describe('control: a planted fault fails the suite', () => {
     [
       'no row lock',
       /older holder pauses.*with an/,
-      /is lost/,
+      /was lost/,
       (good) => ({ lockMark: good.readMark }),
     ],
     [
       'no lock on a missing row',
       /newer holder pauses.*without/,
-      /written after a newer/,
+      /wrote after a newer/,
       () => ({
         lockMark: async (tx, key) =>
           (await tx.query('select mark from marks where key = $1 for update', [key])).rows[0]?.mark,
@@ -186,13 +186,13 @@ describe('control: a planted fault fails the suite', () => {
     ],
     [
       'the mark is not saved',
-      /has written/,
+      /newer holder writes/,
       /Missing expected rejection/,
       () => ({ saveMark: async () => {} }),
     ],
     [
       'the marks are in memory',
-      /outlives/,
+      /survives reopening/,
       /Missing expected rejection/,
       () => {
         const marks = new Map<string, string>();
@@ -204,7 +204,7 @@ describe('control: a planted fault fails the suite', () => {
     ],
     [
       'no rollback',
-      /undone/,
+      /rolled back/,
       /'x'/,
       (good) => ({
         transaction: (body, scope) => good.transaction((tx) => body(tx).catch(() => {}), scope),
@@ -213,12 +213,12 @@ describe('control: a planted fault fails the suite', () => {
     [
       'no transaction',
       /older holder pauses/,
-      /is lost/,
+      /was lost/,
       (_, pool) => ({ transaction: (body) => body(pool) }),
     ],
     [
       'a handle that outlives its transaction',
-      /handle fails/,
+      /handle can't be used/,
       /Missing expected rejection/,
       (good) => ({
         transaction: (body, scope) => good.transaction(body, { ...scope, ensureOpen: () => {} }),
@@ -241,13 +241,13 @@ describe('control: a planted fault fails the suite', () => {
   ] as const)('a resource that %s, with a gap of a %s', async (fault, gap) => {
     const subject = tornSubject(fault, () => (gap === 'microtask' ? Promise.resolve() : pause(1)));
     await expect(runCase(guardSuite(subject), /continuously/)).rejects.toThrow(
-      'after a newer one has read',
+      'after a newer holder had read',
     );
   });
 
   test('a resource that checks its mark only before the work', async () => {
     const cases = guardSuite(resourceSubject('unchecked writes'));
-    await expect(runCase(cases, /older holder pauses/)).rejects.toThrow('is lost');
+    await expect(runCase(cases, /older holder pauses/)).rejects.toThrow('was lost');
   });
 });
 

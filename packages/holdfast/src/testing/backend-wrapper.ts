@@ -1,4 +1,7 @@
-/** A backend that passes all calls on to another one. Subclasses override single methods, or `call` and `stream` for all. */
+/**
+ * A backend that forwards every call to another backend. Subclasses can override individual
+ * methods, or override `call` and `stream` to intercept all of them.
+ */
 import type {
   Backend,
   Batch,
@@ -19,7 +22,7 @@ import type {
   StoredRecord,
 } from '../backend/contract.ts';
 
-/** The methods of a backend, and what each is called with. @beta */
+/** Maps each backend method to its request type. @beta */
 export interface Requests {
   readonly open: SessionRequest;
   readonly renew: SessionId;
@@ -38,7 +41,7 @@ export interface Requests {
 /** @beta */
 export type BackendMethod = keyof Requests;
 
-/** A method with its request. @beta */
+/** A method name paired with its request. @beta */
 export type Message<R = Requests> = {
   readonly [M in keyof R]: { readonly method: M; readonly request: R[M] };
 }[keyof R];
@@ -47,7 +50,7 @@ export type Send<T> = (signal?: AbortSignal) => Promise<T>;
 export type OpenStream<T> = (signal: AbortSignal) => AsyncIterable<T>;
 
 export class BackendWrapper implements Backend {
-  /** Absent if the inner backend cannot sign. */
+  /** Only present if the wrapped backend can sign tokens. */
   declare signToken?: NonNullable<Backend['signToken']>;
   protected readonly inner: Backend;
 

@@ -1,6 +1,6 @@
 /**
- * A backend with the faults of networks and machines: lost, repeated and late requests, answers and notices, partitions,
- * sessions that expire early, and a paused holder.
+ * A backend wrapper that simulates network and machine failures: lost, duplicated, or delayed
+ * messages, partitions, sessions that expire early, and paused lock holders.
  */
 
 import type { Backend, OpenedSession, SessionId, SessionRequest } from '../backend/contract.ts';
@@ -23,7 +23,7 @@ import {
 import type { Rule } from './verdicts.ts';
 
 export interface FaultyBackend extends Backend {
-  /** Installs a rule after the existing ones. @beta */
+  /** Adds a fault injection rule. Rules are checked in the order you add them. @beta */
   inject(rule: Rule): InstalledFault;
   /** Simulates a network partition between the client and the backend, until you uninstall the fault. Open streams break. */
   partition(options?: PartitionOptions): InstalledFault;
@@ -59,7 +59,7 @@ export class FaultyWrapper extends BackendWrapper implements FaultyBackend {
     return this.#injector.partition(options);
   }
 
-  cutStreams(error: HoldfastError = lost('the connection broke')): void {
+  cutStreams(error: HoldfastError = lost('Injected fault: the connection was lost.')): void {
     for (const stream of this.#streams) stream.abort(error);
   }
 
@@ -94,7 +94,10 @@ export class FaultyWrapper extends BackendWrapper implements FaultyBackend {
     signal: AbortSignal,
   ): AsyncIterable<T> {
     const stream = linkAbort(signal);
-    /** Returns how many copies of an item arrive. A stream keeps its order, so no copy follows a newer item. */
+    /**
+     * Returns how many times to deliver an item. Streams are ordered, so a duplicate never follows
+     * a newer item.
+     */
     const transmit = async (): Promise<number> => {
       let copies = 0;
       await this.#injector.call(message, async () => copies++, stream.signal);

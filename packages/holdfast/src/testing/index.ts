@@ -1,4 +1,7 @@
-/** `holdfast/testing`: a backend in memory, faults to inject into it, and clocks that a test controls. See docs/guides/testing.md. */
+/**
+ * `holdfast/testing` provides an in-memory backend, fault injection, and controllable clocks. See
+ * docs/guides/testing.md.
+ */
 
 export { openTestBackend as openMemoryBackend } from '../backend/memory.ts';
 export { ManualClock } from '../base/clock.ts';

@@ -1,6 +1,7 @@
 /**
- * Checks each call against the rules, and carries out the first verdict other than `pass`. Callers see what they would see
- * in reality: a lost request and a lost answer both fail with `unavailable` and an unknown outcome.
+ * Checks each call against the installed rules and applies the first verdict that isn't `pass`. As
+ * on a real network, a lost request and a lost response both fail with `unavailable` and an unknown
+ * outcome.
  */
 import { abortable, linkAbort } from '../base/abort.ts';
 import { type Clock, sleep } from '../base/clock.ts';
@@ -19,20 +20,23 @@ import {
 } from './verdicts.ts';
 
 export interface FaultOptions {
-  /** The clock for delays. Default: the machine's. */
+  /** The clock used for injected delays. Defaults to the system clock. */
   readonly clock?: Clock | undefined;
-  /** For the rules. Pass a seeded generator to repeat a run. @internal */
+  /** The random generator passed to rules. Seed it to make a run reproducible. @internal */
   readonly random?: Random | undefined;
-  /** The clock of the process that uses this backend. While it is paused, no message is delivered. */
+  /** The client's clock. No messages are delivered while it's paused. */
   readonly holder?: PausableClock | undefined;
 }
 
 export interface PartitionOptions {
-  /** What is lost: requests (nothing is executed; the default) or answers (everything is executed). */
+  /**
+   * Which messages to drop. With `'requests'` (the default), calls never reach the backend. With
+   * `'responses'`, they're executed but the client never hears back.
+   */
   readonly lose?: 'requests' | 'responses' | undefined;
 }
 
-/** An installed rule. Remove it by `uninstall` or by `using`. */
+/** An active fault. To remove it, call `uninstall` or declare it with `using`. */
 export interface InstalledFault extends Disposable {
   /** How many calls the rule has affected. */
   readonly hits: number;
@@ -110,7 +114,7 @@ export class Injector<M extends { readonly method: string }> {
     while (this.#holder?.paused) await abortable(this.#holder.whenRunning(), this.#closing.signal);
   }
 
-  /** Ends all waits, and drops the messages that are on their way. */
+  /** Cancels all waits and drops any messages in flight. */
   close(): void {
     this.#closing.abort(
       new HoldfastError('closed', 'The lock backend has been closed.', { outcome: 'unknown' }),
@@ -134,11 +138,11 @@ export class Injector<M extends { readonly method: string }> {
       }
       case 'drop-request':
         await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
-        throw lost('no answer: the request was lost');
+        throw lost('Injected fault: the request was lost.');
       case 'drop-response':
         await execute();
         await this.sleep(verdict.noticedAfterMs, signal, 'unknown');
-        throw lost('no answer: the answer was lost');
+        throw lost('Injected fault: the response was lost.');
       case 'duplicate': {
         const responses = { first: await execute(), second: await execute() };
         return this.#deliver(responses[verdict.response]);
@@ -151,9 +155,9 @@ export class Injector<M extends { readonly method: string }> {
     }
   }
 
-  /** A partition that has begun in the meantime loses the answer. */
+  /** Drops the response if a partition started while the request was in flight. */
   #deliver<T>(response: PromiseSettledResult<T>): T {
-    if (this.#partitions.size > 0) throw lost('no answer: the network is partitioned');
+    if (this.#partitions.size > 0) throw lost('Injected fault: the network is partitioned.');
     if (response.status === 'rejected') throw response.reason;
     return response.value;
   }

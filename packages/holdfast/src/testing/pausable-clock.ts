@@ -19,11 +19,9 @@ interface Timer {
 }
 
 export interface PausableClockOptions {
-  /**
-   * The largest allowed deviation of the rate from 1, as the deployment promises it. @default 0.05
-   */
+  /** How far the rate may deviate from 1. @default 0.05 */
   readonly driftMax?: number | undefined;
-  /** Seconds of this clock per second of the base clock. @default 1 */
+  /** This clock's speed relative to the base clock. @default 1 */
   readonly rate?: number | undefined;
 }
 
@@ -35,7 +33,7 @@ export class PausableClock implements Clock {
   readonly #driftMax: number;
   readonly #timers = new Set<Timer>();
   #order = 0;
-  /** The time of both clocks at the last change of the rate. */
+  /** What both clocks read when the rate last changed. */
   #anchor: { readonly baseMs: number; readonly ownMs: number };
   #rate = 1;
   /** The latest returned time. Rounding must never make the clock go backwards. */
@@ -114,7 +112,7 @@ export class PausableClock implements Clock {
   /** Changes the speed of the clock. Throws if the rate exceeds `driftMax`. @internal */
   setRate(rate: number): void {
     if (!(Math.abs(rate - 1) <= this.#driftMax + ROUNDING)) {
-      throw new RangeError(`the rate ${rate} exceeds the declared drift of ${this.#driftMax}`);
+      throw new RangeError(`Clock rate ${rate} exceeds the declared drift of ${this.#driftMax}.`);
     }
     const { baseMs, ownMs } = this.#anchor;
     const now = this.#base.now();

@@ -1,4 +1,7 @@
-/** One test of a shipped suite, for any test runner: `for (const { name, run } of suite) test(name, run)`. */
+/**
+ * A conformance test that works with any test runner:
+ * `for (const { name, run } of suite) test(name, run)`.
+ */
 /** @beta */
 export interface SuiteCase {
   readonly name: string;

@@ -1,4 +1,7 @@
-/** `holdfast/testing/suites`: tests for a backend or a guard of your own. See docs/guides/write-your-own.md. */
+/**
+ * `holdfast/testing/suites` provides conformance tests for custom backends and guards. See
+ * docs/guides/write-your-own.md.
+ */
 
 export type { BackendFixture } from './backend/fixture.ts';
 export { type BackendSubject, backendSuite } from './backend/suite.ts';

@@ -15,7 +15,8 @@ export async function eventually(
 ): Promise<void> {
   const giveUpAt = systemClock.now() + patienceMs;
   for (let attempts = 0; !(await condition()); attempts++) {
-    if (systemClock.now() > giveUpAt) throw new Error(`waited ${patienceMs} ms for ${what}`);
+    if (systemClock.now() > giveUpAt)
+      throw new Error(`Timed out after ${patienceMs} ms waiting for ${what}.`);
     await sleep(systemClock, attempts < 20 ? 0 : 10);
   }
 }
@@ -28,7 +29,7 @@ export function within<T>(
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     const cancel = systemClock.wakeAt(systemClock.now() + patienceMs, () =>
-      reject(new Error(`waited ${patienceMs} ms for ${what}`)),
+      reject(new Error(`Timed out after ${patienceMs} ms waiting for ${what}.`)),
     );
     promise.then(resolve, reject).finally(cancel);
   });

@@ -1,9 +1,10 @@
 /**
- * Exchanges signed checkpoints and proofs with the packages by which Go checks its modules (`sumdb/note` and `sumdb/tlog`):
- * they accept ours, and we accept theirs, for each pair of sizes up to 40. A sequencer writes only checkpoints and the proof
- * of the last entry, so our other proofs come from the definitions in the RFC.
+ * Tests interoperability with the packages that Go uses to verify modules (`sumdb/note` and
+ * `sumdb/tlog`). Each side must accept the other's signed checkpoints and proofs, for every pair of
+ * log sizes up to 40. A sequencer only writes checkpoints and the last entry's proof, so we build
+ * the other proofs from the RFC's definitions.
  *
- * Control: each side refuses the same checkpoints and proofs after one change.
+ * Control: each side must reject the same checkpoints and proofs once they've been tampered with.
  */
 import { execFileSync } from 'node:child_process';
 import { join, resolve } from 'node:path';
@@ -34,7 +35,7 @@ const SIZE = 40;
 const SIGNED_AT = 1_700_000_000;
 
 export const experiment: Experiment = {
-  about: 'Go accepts our checkpoints and proofs of logs, and we accept those of Go',
+  about: "Holdfast and Go's sumdb packages accept each other's log checkpoints and proofs",
   needs: {
     go: 'golang-go',
     [join(GOPATH, 'src/golang.org/x/mod/sumdb/tlog/tlog.go')]: 'golang-golang-x-mod-dev',
@@ -42,7 +43,7 @@ export const experiment: Experiment = {
   run,
 };
 
-/** The names are those of the Go program. */
+/** The field names match the Go program. */
 interface Log {
   readonly LogKey: string;
   readonly WitnessKey: string;

@@ -1,8 +1,10 @@
 /**
- * A leader keeps its certificate while 200,000 other names come and go at a witness that it depends on, and the memory of
- * that witness levels off. All runs in one process, with a manual clock. `--names` sets another number.
+ * Churns 200,000 lock names through a witness that a leader depends on. The leader must keep its
+ * certificate, and the witness's memory use must level off. Everything runs in one process with a
+ * manual clock. Use `--names` to change the count.
  *
- * Control: the clock of the witnesses stands still, so they can forget nothing, and their memory grows with the names.
+ * Control: with the witnesses' clock frozen, they can't prune anything, so memory grows with the
+ * number of names.
  */
 import { generateKeyPairSync } from 'node:crypto';
 import { setFlagsFromString } from 'node:v8';
@@ -24,8 +26,7 @@ const CONTROL_NAMES = 10_000;
 const GROWTH_MAX = 1.2;
 
 export const experiment: Experiment = {
-  about:
-    'a leader keeps its certificate while names come and go, and the memory of a witness levels off',
+  about: "a witness's memory levels off as lock names churn, and a leader keeps its certificate",
   async run({ options }) {
     setFlagsFromString('--expose-gc');
     const results = await churn(Number(options.names ?? 200_000), STEP_MS);

@@ -1,9 +1,10 @@
 /**
- * Spin searches every state of a model of admission, within small bounds. Certificates with different grant keys never
- * share a token, and overlap in time only if the one with the lower token was released. Nor does a holder believe in its lease
- * while a later grant is certified, even if all clocks jump ahead.
+ * Uses Spin to exhaustively check a small, bounded model of how witnesses certify locks.
+ * Certificates with different grant keys must never share a token, and may only overlap in time if
+ * the one with the lower token was released. A holder must never consider its lease valid while a
+ * later grant is certified, even if every clock jumps forward.
  *
- * Control: four weakened rules, for each of which Spin must find the violation.
+ * Control: Spin must find a violation for each of four weakened rules.
  */
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import {
@@ -20,7 +21,7 @@ const MODEL = new URL('witness-model/admission.pml', import.meta.url);
 const TIMING = { SKEW: 1, WINDOW: 2, LEASE_MAX: 2, JUMPS: 0 };
 const SHORT = { GRANTS: 2, TOKEN_MAX: 3, EXPIRY_MAX: 4, ...TIMING };
 const LONG = { GRANTS: 3, TOKEN_MAX: 3, EXPIRY_MAX: 3, ...TIMING };
-/** Steady times multiply the states, so clocks jump in a search of their own. */
+/** Tracking monotonic time multiplies the state space, so clock jumps get a separate search. */
 const JUMPING = { ...SHORT, TOKEN_MAX: 2, SKEW: 0, JUMPS: 1 };
 const JUMPING_LONG = { ...JUMPING, SKEW: 1, LEASE_MAX: 1 };
 
@@ -81,7 +82,8 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'Spin finds no conflicting certificates in a model of four witnesses with one liar',
+  about:
+    'Spin finds no conflicting certificates in a model of four witnesses, one of them Byzantine',
   needs: { spin: 'spin', gcc: 'gcc' },
   run,
 };

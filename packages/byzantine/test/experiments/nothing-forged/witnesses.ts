@@ -1,10 +1,12 @@
 /**
- * Attacks real witness processes and real guards. The adversary has the keys of 1 of 4 or 2 of 7 witnesses, the backend and
- * the network. No forged or repeated write may pass, no two certificates may conflict, and an honest holder must get the lock
- * soon after the attack. Control: with the key of one more witness, the same attacks give two holders that both write.
- * `witnesses/metadata.ts` does the same with the sequencer of a log.
+ * Attacks real witness processes and guards. The adversary controls the backend, the network, and
+ * the keys to 1 of 4 (or 2 of 7) witnesses. Forged and replayed writes must be rejected,
+ * certificates must never conflict, and an honest holder must get the lock soon after the attack.
+ * `witnesses/metadata.ts` does the same for the metadata sequencer.
  *
- * `--only TEXT` runs the parts whose name contains the text.
+ * Control: with one more witness key, the same attacks produce two holders that can both write.
+ *
+ * `--only TEXT` runs only the parts whose names contain TEXT.
  */
 import type { Context, Experiment, Report, Results } from '../../../../../scripts/experiment.ts';
 import { within } from '../../../../../test/support/waiting.ts';
@@ -22,7 +24,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Report>>> = {
 
 export const experiment: Experiment = {
   about:
-    'nothing forged passes while the backend, the sequencer, the network and f of 3f + 1 witnesses lie',
+    'forgeries fail despite a malicious backend, sequencer, network, and f of 3f + 1 witnesses',
   async run(context) {
     const reports: (readonly [string, Report])[] = [];
     for (const [name, attack] of Object.entries(PARTS)) {

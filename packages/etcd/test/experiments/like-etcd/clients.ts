@@ -1,9 +1,9 @@
 /**
- * Third-party Python clients must see no difference between our server and a real etcd, over gRPC
- * (a client in C) and over the JSON gateway. One script for each, in `clients/`, prints one line
- * for each observation. The lines must be equal.
+ * Checks that third-party Python clients can't tell our server from a real etcd, over both gRPC
+ * (using a C implementation) and the JSON gateway. Each script in `clients/` prints one line per
+ * observation, and the output must match.
  *
- * Control: a server that omits previous values must cause differences.
+ * Control: a server that omits previous values must produce different output.
  */
 import { spawn } from 'node:child_process';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -21,7 +21,7 @@ const SCRIPT_MS_MAX = 60_000;
 const STOPPED = 'ended with';
 
 export const experiment: Experiment = {
-  about: 'Python clients on gRPC and on the JSON gateway see of our server what they see of etcd',
+  about: 'Python clients get the same results from our server and etcd, over both gRPC and JSON',
   needs: {
     etcd: 'etcd-server',
     [`${PACKAGES}/etcd3/__init__.py`]: 'python3-etcd3',

@@ -1,7 +1,6 @@
 /**
- * Sends the same random requests, one after another, to a real etcd and to our server. Every
- * answer, every error with its code and text, and every watch event must be equal once ids are
- * removed.
+ * Sends the same sequence of random requests to a real etcd and to our server. Apart from IDs, all
+ * responses, error codes, error messages, and watch events must match.
  *
  * Control: a server that miscounts versions must be detected.
  */
@@ -44,7 +43,7 @@ const DUPLICATE = 'duplicate key given in txn request';
 const WATCH_QUIET_MS = 400;
 
 export const experiment: Experiment = {
-  about: 'random requests answered by our server as by a real etcd',
+  about: 'our server responds to random requests the same way as a real etcd',
   needs: { etcd: 'etcd-server' },
   run,
 };

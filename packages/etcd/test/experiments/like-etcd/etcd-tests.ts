@@ -1,15 +1,15 @@
 /**
- * Runs etcd's own integration tests, of its server and of its Go client, against our server.
+ * Runs etcd's own server and Go client integration tests against our server.
  *
- * Debian ships the sources of etcd 3.4 with their tests. They are compiled unchanged except for the
- * lines in which a member of a test cluster starts to serve gRPC and in which its metrics are read;
- * our server answers there instead. The members keep running, so a test that calls a member
- * directly still reaches etcd.
+ * The tests come from Debian's etcd 3.4 sources. We only patch the lines where a test cluster
+ * member starts serving gRPC and where its metrics are read, so that our server responds instead.
+ * The members keep running, so a test that calls a member directly still reaches etcd.
  *
- * A test that fails must be listed in the table of docs/reference/etcd.md, with the reason. The long
- * form runs all tests, which takes minutes. The short form runs every eighth of those that must pass, chosen by the seed.
+ * Every failing test must be listed in docs/reference/etcd.md with a reason. The long version runs
+ * all of the tests, which takes minutes. The short version uses the seed to pick an eighth of the
+ * tests that are expected to pass.
  *
- * Control: some of the tests against a server that refuses every write. They must fail for that
+ * Control: a few tests run against a server that rejects every write, and must fail for that
  * reason.
  */
 import { spawn } from 'node:child_process';
@@ -43,7 +43,7 @@ const CONTROL_TESTS = /^(TestV3PutOverwrite|TestV3TxnRevision|TestV3LeaseSwitch|
 const REFUSAL = 'request is too large';
 
 export const experiment: Experiment = {
-  about: "etcd's own integration tests pass against our server, or the difference is explained",
+  about: "etcd's own integration tests pass against our server, apart from documented differences",
   needs: {
     go: 'golang-go',
     [join(SOURCES, 'integration/cluster.go')]: 'golang-etcd-server-dev',

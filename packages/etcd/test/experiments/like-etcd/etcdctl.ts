@@ -1,9 +1,9 @@
 /**
- * Runs every `etcdctl` command that applies to a single node against a real etcd and against our
- * server, in the same order. The outputs must be equal once ids, sizes, times and versions are
- * removed. Remaining differences must be listed, with the reason, in the table of docs/reference/etcd.md.
+ * Runs every single-node `etcdctl` command against a real etcd and our server, in the same order.
+ * The output must match, ignoring IDs, sizes, times, and versions. Any other difference must be
+ * listed in docs/reference/etcd.md with a reason.
  *
- * Control: a server that omits previous values must cause differences.
+ * Control: a server that omits previous values must produce different output.
  */
 import { readFileSync } from 'node:fs';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -16,7 +16,8 @@ import { STEPS, type Step } from './etcdctl/steps.ts';
 import { withoutPrevKv } from './etcdctl/without-prev-kv.ts';
 
 export const experiment: Experiment = {
-  about: 'etcdctl finds our server to behave as a real etcd, or the difference is explained',
+  about:
+    'etcdctl gets the same results from our server and etcd, apart from documented differences',
   needs: { etcd: 'etcd-server', etcdctl: 'etcd-client' },
   run,
 };

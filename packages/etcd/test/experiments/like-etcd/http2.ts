@@ -182,7 +182,7 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'HTTP/2 and HPACK by section of their standards, and against other implementations',
+  about: 'our HTTP/2 and HPACK follow their RFCs and interoperate with other implementations',
   needs: TOOLS,
   run,
 };

@@ -1,9 +1,8 @@
 /**
- * Checks every rule of etcd's data model on the stores of the server, with the named cases and with
- * random histories against the model.
+ * Checks the server's stores against every rule in etcd's data model, using both named cases and
+ * random histories.
  *
- * The control is a list of stores with one known bug each. Both the cases and the histories must
- * catch every bug.
+ * Control: stores with one known bug each. The cases and the histories must each catch every bug.
  */
 import type { Context, Experiment, Results } from '../../../../../scripts/experiment.ts';
 import { conformanceCases } from '../../kv/conformance/cases.ts';
@@ -25,7 +24,7 @@ const LENGTH = 100;
 const MUTANT_HISTORIES = 2_000;
 
 export const experiment: Experiment = {
-  about: 'the key-value store: named cases and random histories, against stores with known bugs',
+  about: "the key-value stores follow etcd's data model in named cases and random histories",
   async run(context) {
     const histories = Number(context.options.histories ?? (context.long ? 2_000 : 100));
     const stores: readonly [string, OpenKvFixture, readonly Skip[]][] = [

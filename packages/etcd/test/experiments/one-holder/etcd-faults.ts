@@ -1,13 +1,17 @@
 /**
- * Kills, stops and partitions the members of a three-member etcd cluster that serves as the backend.
+ * Kills, pauses, and partitions the members of a three-member etcd cluster that's used as the lock
+ * backend.
  *
- * Eight client processes take one lock. Each holder writes a register that keeps the highest token,
- * and puts a key into the cluster. Some holders are stopped past their lease. Requirements: no
- * stale write is accepted, no update is lost, every acknowledged key exists and was applied once,
- * each watch reports every change exactly once and in order, and writes are acknowledged within
- * three seconds after an election.
+ * Eight client processes compete for one lock. Each holder writes to a register that tracks the
+ * highest fencing token, and puts a key in the cluster. Some holders are paused until their lease
+ * expires. The test requires that:
  *
- * The control is a second register on the same schedule that accepts every write.
+ * - No stale write is accepted, and no update is lost.
+ * - Every acknowledged key exists and was written once.
+ * - Each watch reports every change exactly once, in order.
+ * - Writes are acknowledged within three seconds of an election.
+ *
+ * Control: a second register gets the same writes and accepts all of them.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -32,7 +36,8 @@ const LONG_ROUNDS = 30;
 const KEYS = ['acked/', 'probe/'];
 
 export const experiment: Experiment = {
-  about: 'three etcd members killed, stopped and cut off while 8 processes lock and write',
+  about:
+    'eight processes lock and write safely while etcd members are killed, paused, and partitioned',
   needs: {
     etcd: 'etcd-server',
     etcdctl: 'etcd-client',

@@ -1,9 +1,9 @@
 /**
- * Shares one lock and one election on a real etcd between `etcdctl` and our client.
+ * Shares a lock and an election between `etcdctl` and our client on a real etcd.
  *
- * Two workers of each side increment a number in a file 50 times each: they read it, wait a little,
- * and write it back. Only the lock or the leadership excludes the others. The control runs without
- * either and loses increments.
+ * Two workers on each side increment a counter in a file 50 times each, pausing between the read
+ * and the write. Only the lock or the election keeps them from overlapping. The control uses
+ * neither, and loses increments.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -30,7 +30,7 @@ interface Outcome {
 }
 
 export const experiment: Experiment = {
-  about: 'etcdctl lock and elect against ours on one name: 200 increments by both are 200',
+  about: 'etcdctl and Holdfast share a lock and an election without losing any of 200 increments',
   needs: { etcd: 'etcd-server', etcdctl: 'etcd-client' },
   async run(context): Promise<Report> {
     const server = await startEtcd();

@@ -1,8 +1,8 @@
 /**
- * Floods the HTTP/2 server. Each flood must end with a closed connection for the attacker, bounded
- * memory and time for the server, and no effect on a well-behaved client.
+ * Floods the HTTP/2 server. In each case, the server must disconnect the attacker, use bounded
+ * memory and time, and keep serving a well-behaved client.
  *
- * Control: the same floods on a server without limits, where the attackers keep their connections.
+ * Control: on a server without limits, the attackers stay connected.
  */
 
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -75,7 +75,7 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'HTTP/2 floods cost the attacker its connection and an honest client nothing',
+  about: 'HTTP/2 floods get the attacker disconnected without affecting a well-behaved client',
   needs: { openssl: 'openssl' },
   run,
 };

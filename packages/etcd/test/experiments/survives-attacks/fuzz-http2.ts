@@ -1,9 +1,11 @@
 /**
- * Fuzzes the HTTP/2 state machine: header blocks, frames, whole connections, and connection
+ * Fuzzes the HTTP/2 state machine with header blocks, frames, whole connections, and connection
  * prefaces.
  *
- * Each target runs for 8 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
- * selects one. Control: for each target a machine with a planted bug, which the fuzzer must find.
+ * Each target runs for 8 seconds, or 11 minutes in the long version. Use `--minutes N` to change
+ * the duration and `--target NAME` to pick a target.
+ *
+ * Control: the fuzzer must find a planted bug in each target.
  */
 
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -66,6 +68,6 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'HTTP/2 header blocks, frames and connections under fuzzers (--minutes N for each)',
+  about: 'fuzzes HTTP/2 header blocks, frames, and connections (--minutes N per target)',
   run,
 };

@@ -1,10 +1,11 @@
 /**
- * Fuzzes the parsers above HTTP/2, which read untrusted input: gRPC framing, every message, JSON,
- * and header fields.
+ * Fuzzes the parsers that read untrusted input on top of HTTP/2: gRPC framing, every message type,
+ * JSON, and header fields.
  *
- * Each target runs for 6 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
- * selects one. Control: for each target a copy of the source with a planted bug, which the fuzzer
- * must find.
+ * Each target runs for 6 seconds, or 11 minutes in the long version. Use `--minutes N` to change
+ * the duration and `--target NAME` to pick a target.
+ *
+ * Control: the fuzzer must find a planted bug in each target.
  */
 
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -53,6 +54,7 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'gRPC framing, every message, JSON and header fields under fuzzers (--minutes N for each)',
+  about:
+    'fuzzes gRPC framing, every message type, JSON, and header fields (--minutes N per target)',
   run,
 };

@@ -1,8 +1,10 @@
 /**
- * Fuzzes the checks of credentials: signed tokens (JWT), and fencing tokens in request headers.
+ * Fuzzes credential validation for JWTs and for fencing tokens in request headers.
  *
- * Each target runs for 4 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
- * selects one. Control: checks with one fault each, which the same fuzzer must find.
+ * Each target runs for 4 seconds, or 11 minutes in the long version. Use `--minutes N` to change
+ * the duration and `--target NAME` to pick a target.
+ *
+ * Control: the fuzzer must find bugs planted in the validators.
  */
 
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
@@ -45,6 +47,7 @@ async function run(context: Context): Promise<Report> {
 }
 
 export const experiment: Experiment = {
-  about: 'signed and fencing tokens altered, crafted and late (--minutes N for each)',
+  about:
+    'fuzzes token validation with tampered, forged, and expired tokens (--minutes N per target)',
   run,
 };

@@ -1,6 +1,7 @@
 /**
- * Clients without a login, and another user, misuse the protocols of a server. Under each attack no request of an honest
- * user may fail, its lease may not end, and the server's memory must stay within its bound.
+ * Unauthenticated clients and a malicious user abuse the server's protocols. During each attack, a
+ * well-behaved user's requests must succeed and its lease must stay alive, and the server must stay
+ * within its memory limit.
  *
  * Control: the same server without a memory budget.
  */
@@ -9,7 +10,7 @@ import type { Experiment } from '../../../../../scripts/experiment.ts';
 import { attack, CLIENT_MEMORY_BYTES } from './attacks/measure.ts';
 
 export const experiment: Experiment = {
-  about: 'attackers neither make an honest client fail nor exhaust the memory of the server',
+  about: "attackers can't make a well-behaved client fail or exhaust the server's memory",
   needs: { prlimit: 'util-linux' },
   async run(context) {
     const server = (name: string, clientMemoryBytesMax: number) => ({

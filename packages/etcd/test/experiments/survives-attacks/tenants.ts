@@ -1,8 +1,9 @@
 /**
- * One tenant floods a server with valid requests. Under each flood no request of another tenant may fail, its lease may
- * not end, and the server's memory must stay within its bound. It runs on the embedded store, and in front of etcd.
+ * One tenant floods the server with valid requests. During each flood, another tenant's requests
+ * must succeed and its lease must stay alive, and the server must stay within its memory limit.
+ * Runs both on the embedded store and in front of etcd.
  *
- * Control: the same server on its embedded store, without the limit on the data of a tenant.
+ * Control: the same server on its embedded store, without the per-tenant data limit.
  */
 import { join } from 'node:path';
 import type { Experiment, Results } from '../../../../../scripts/experiment.ts';
@@ -12,7 +13,8 @@ import { attack, CLIENT_MEMORY_BYTES, MIB } from './attacks/measure.ts';
 const SERVER = { clientMemoryBytesMax: CLIENT_MEMORY_BYTES, quotaBytes: 128 * MIB };
 
 export const experiment: Experiment = {
-  about: 'a tenant that floods the server ends no request and no lease of another',
+  about:
+    "a tenant that floods the server can't make another tenant's requests fail or leases expire",
   needs: { prlimit: 'util-linux', etcd: 'etcd-server' },
   async run(context) {
     const etcd = await startEtcd();

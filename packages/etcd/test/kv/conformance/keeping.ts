@@ -356,7 +356,7 @@ const STATUS = [
     },
   },
   {
-    name: 'raiseEpoch raises the epoch number, never lowers it, and takes no revision',
+    name: "raiseEpoch only ever raises the epoch number, and doesn't create a revision",
     needs: ['epoch'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
@@ -511,7 +511,7 @@ const CLOSE = [
     },
   },
   {
-    name: 'writes in progress when a store closes succeed or fail, and never wait for ever',
+    name: 'in-flight writes succeed or fail when the store closes, and never hang',
     run: async (store: TestStore) => {
       const writes = Array.from({ length: 20 }, (_, i) => store.put(`k${i}`, 'x'));
       const closed = store.kv.close();

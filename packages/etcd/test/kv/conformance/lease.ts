@@ -317,7 +317,7 @@ const TIME = [
     },
   },
   {
-    name: 'many leases that end at one moment all end, each in a revision of its own',
+    name: 'leases that expire at the same time are all removed, each in its own revision',
     needs: ['clock'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const leases = await Promise.all(Array.from({ length: 50 }, () => store.grant()));
@@ -396,7 +396,7 @@ const RESTART = [
     },
   },
   {
-    name: 'repeated restarts do not keep an expired lease alive for ever',
+    name: "repeated restarts don't keep an expired lease alive forever",
     needs: ['reopen', 'clock'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant(60_000);

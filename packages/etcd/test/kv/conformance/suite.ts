@@ -1,10 +1,10 @@
 /**
- * The types of the conformance suite.
+ * Types for the conformance suite.
  *
- * A case has a name, which states a rule of the kv contract, and a function that throws if the
- * rule is violated. Cases depend neither on a test framework nor on a particular store. Each case
- * uses only keys with its own prefix, and only relative revisions. So the suite can also run on a
- * real server that already has data.
+ * Each case is named after a rule in the key-value contract, and throws if that rule is violated.
+ * Cases don't depend on a test framework or a particular store. They only use relative revisions
+ * and keys under their own prefix, so the suite can run against a real server that already has
+ * data.
  */
 
 import type { Fixture, TestStore } from './test-store.ts';

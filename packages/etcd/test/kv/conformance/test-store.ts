@@ -1,7 +1,6 @@
 /**
- * The store for a conformance case, with short methods for keys below the case's prefix. At the
- * end of the case it closes all watches and revokes all leases. Time passes by the manual clock or
- * in real time.
+ * Wraps a store with shorthand methods for keys under a test case's prefix. When the case finishes,
+ * it closes all watches and revokes all leases. Works with either a manual clock or real time.
  */
 
 import { fail } from '../../../../../test/suites/expect.ts';

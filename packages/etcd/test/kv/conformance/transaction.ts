@@ -131,7 +131,7 @@ const TRANSACTIONS = [
     },
   },
   {
-    name: 'a transaction of ranges and of deletes of nothing takes no revision',
+    name: "a transaction with only reads and no-op deletes doesn't create a revision",
     run: async (store: TestStore) => {
       const before = await store.put('a', '1');
       const { header } = await store.run(store.rangeOp('a'), store.deleteOp('nothing'));
@@ -266,7 +266,7 @@ const NESTED = [
     },
   },
   {
-    name: 'a nested transaction without effect takes no revision',
+    name: "a no-op nested transaction doesn't create a revision",
     run: async (store: TestStore) => {
       const before = await store.put('a', '1');
       const { header } = await store.run(

@@ -1,4 +1,4 @@
-/** Conformance cases for watches with slow readers, under compaction, and at their end. */
+/** Conformance cases for how watches handle slow readers, compaction, and closing. */
 
 import { expectEqual, expectHoldfastError, expectTrue } from '../../../../../test/suites/expect.ts';
 import { within } from '../../../../../test/support/waiting.ts';
@@ -157,7 +157,7 @@ const COMPACTION = [
 
 const END = [
   {
-    name: 'close ends the iteration without an error, also while the reader waits',
+    name: 'close stops the iteration without an error, even while the reader is waiting',
     run: async (store: TestStore) => {
       const follower = await store.watch();
       await store.put('a', '1');
@@ -168,7 +168,7 @@ const END = [
     },
   },
   {
-    name: 'a closed watch gets no more events, and closing twice is no error',
+    name: 'a closed watch stops receiving events, and closing twice is safe',
     run: async (store: TestStore) => {
       const watch = store.kv.watch(store.everything);
       await within(watch.created, 'the watch to be created');

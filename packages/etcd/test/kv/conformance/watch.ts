@@ -1,7 +1,4 @@
-/**
- * Conformance cases for watches: their start, their events and the order, and progress
- * notifications.
- */
+/** Conformance cases for starting watches, event contents and order, and progress notifications. */
 
 import { expectEqual, expectHoldfastError, expectTrue } from '../../../../../test/suites/expect.ts';
 import { within } from '../../../../../test/support/waiting.ts';
@@ -82,7 +79,7 @@ const START = [
     },
   },
   {
-    name: 'a watch from a future revision gets no event before that revision',
+    name: "a watch from a future revision doesn't receive earlier events",
     run: async (store: TestStore) => {
       const base = await store.put('a', 'old');
       const follower = await store.watch({ startRevision: base + 4 });
@@ -367,7 +364,7 @@ const PROGRESS = [
     },
   },
   {
-    name: 'a progress notification has the newest revision, also if only other keys changed',
+    name: 'a progress notification has the newest revision, even if only other keys changed',
     run: async (store: TestStore) => {
       const follower = await store.watch({}, store.where('quiet'));
       const revision = await store.put('loud', '1');
@@ -378,7 +375,7 @@ const PROGRESS = [
     },
   },
   {
-    name: 'a watch from a future revision gets no progress notification before that revision',
+    name: "a watch from a future revision doesn't receive earlier progress notifications",
     run: async (store: TestStore) => {
       const base = await store.put('a', '0');
       const follower = await store.watch({ startRevision: base + 5 });

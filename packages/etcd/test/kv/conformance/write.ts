@@ -12,7 +12,7 @@ export function writeCases(): readonly ConformanceCase[] {
 
 const PUTS = [
   {
-    name: 'a put takes the next revision, also if the value stays the same',
+    name: 'a put creates a revision, even if the value stays the same',
     run: async (store: TestStore) => {
       const first = await store.put('a', 'same');
       const second = await store.put('a', 'same');
@@ -145,7 +145,7 @@ const PUTS = [
 
 const DELETES = [
   {
-    name: 'a delete of nothing takes no revision',
+    name: "a no-op delete doesn't create a revision",
     run: async (store: TestStore) => {
       const before = await store.put('a', '1');
       const { header, results } = await store.run(store.deleteOp('b', { prevKv: true }));
@@ -192,7 +192,7 @@ const DELETES = [
     },
   },
   {
-    name: 'a delete of a prefix leaves its neighbours',
+    name: 'deleting a prefix leaves neighboring keys alone',
     run: async (store: TestStore) => {
       for (const name of ['dir', 'dir/a', 'dir/b', 'dir0', 'dis']) await store.put(name, '');
       await store.remove(['dir/', 'dir0']);

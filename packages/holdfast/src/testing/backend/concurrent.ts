@@ -1,4 +1,7 @@
-/** Lets several sessions work at once, and searches for an order in which the machine gives the same answers. */
+/**
+ * Runs several sessions concurrently, then searches for a sequential order in which the reference
+ * state machine returns the same results.
+ */
 
 import assert, { AssertionError } from 'node:assert/strict';
 import type { Backend } from '../../backend/contract.ts';
@@ -10,9 +13,9 @@ import { Model } from './model.ts';
 import { retry, type TestSession, type TestStore } from './test-store.ts';
 import { Workload } from './workload.ts';
 
-/** Repeats an observed step on the model. Throws if its answer is impossible there. */
+/** Replays an observed step on the model. Throws if the model couldn't have produced its result. */
 type Check = (model: Model) => void;
-/** The output is only for the message of a failure. */
+/** The output is only used in failure messages. */
 type Observation = Operation<Check, unknown>;
 
 const SESSIONS = 4;
@@ -39,7 +42,7 @@ export async function checkConcurrentHistories(options: HistoryOptions): Promise
     const result = checkLinearizable(history, specify(sessions, workload));
     if (result.linearizable) return;
     assert.fail(
-      `not linearizable. The longest order:\n${describe(result.order)}\nNone of these can follow:\n${describe(result.stuck.slice(0, 8))}`,
+      `The history is not linearizable. Longest valid order:\n${describe(result.order)}\nNone of these operations can come next:\n${describe(result.stuck.slice(0, 8))}`,
     );
   });
   return overlaps;
@@ -83,7 +86,7 @@ async function work(
   return seen;
 }
 
-/** A lock request must have held its name by the time at which it was told so. */
+/** A lock must have been granted by the time its `held` notice arrived. */
 function observeGrants({ id, notices }: TestSession): Observation[] {
   return notices
     .filter(({ state }) => state === 'held')
@@ -118,7 +121,7 @@ async function timed<T>(
   return { callMs: systemClock.now(), output: await call(), returnMs: systemClock.now() };
 }
 
-/** The machine cannot undo a step, so a state is the list of the steps that lead to it. */
+/** The state machine can't undo a step, so each state is stored as the steps that led to it. */
 function specify(
   sessions: readonly TestSession[],
   { names }: Workload,

@@ -1,4 +1,4 @@
-/** What the conformance suite needs of a backend. */
+/** The fixture that the conformance suite uses to test a backend. */
 
 import type { Backend } from '../../backend/contract.ts';
 import type { ManualClock } from '../../base/clock.ts';
@@ -6,22 +6,31 @@ import type { ManualClock } from '../../base/clock.ts';
 /** @beta */
 export interface BackendFixture {
   readonly backend: Backend;
-  /** The same store as another process sees it. Default: `backend`. */
+  /**
+   * A second connection to the same store, standing in for another process. Defaults to `backend`.
+   */
   readonly other?: Backend | undefined;
-  /** The clock by which sessions expire. Without it, the suite waits in real time. */
+  /** The clock that controls session expiration. If you omit it, the suite waits in real time. */
   readonly clock?: ManualClock | undefined;
-  /** An unused prefix that ends with a slash, because fixtures may share a store. */
+  /** An unused prefix that ends with a slash. It isolates fixtures that share a store. */
   readonly namespace: string;
-  /** A short TTL, for the cases in which sessions expire. */
+  /** A short TTL for the cases that wait for a session to expire. */
   readonly ttlMs: number;
-  /** How long the suite waits for what must happen eventually. */
+  /** How long the suite waits for an expected event before failing. */
   readonly patienceMs?: number | undefined;
-  /** Makes the store full. Without it, leave out the cases whose names begin with `a full store`. */
+  /**
+   * Fills the store to capacity. If you omit it, skip the cases whose names start with
+   * `a full store`.
+   */
   fill?(): unknown;
   dispose(): Promise<void>;
 }
 
-/** `isAlone`: the case needs a store and backends of its own, because it begins an epoch, fills the store, or closes. @beta */
+/**
+ * Opens a fixture. If `isAlone` is true, the case needs its own store and backends, because it
+ * starts a new epoch, fills the store, or closes the backend.
+ * @beta
+ */
 export type OpenBackendFixture = (options: {
   readonly isAlone: boolean;
 }) => Promise<BackendFixture>;

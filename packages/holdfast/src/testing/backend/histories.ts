@@ -1,6 +1,7 @@
 /**
- * Compares a backend with the machine on random histories. Requests are given up, repeated and delivered late, and answers
- * are lost. The steps of a history run one after another, so there is one right answer to each.
+ * Compares a backend with the reference state machine on random sequences of operations
+ * (histories). Requests are aborted, duplicated, and delayed, and responses are lost. Steps run
+ * sequentially, so each has exactly one correct result.
  */
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -23,25 +24,25 @@ import { Workload } from './workload.ts';
 export interface HistoryOptions {
   readonly open: OpenBackendFixture;
   readonly histories: number;
-  /** The seed of the first history. The error of a history names its own. */
+  /** The seed for the first history. If a history fails, the error includes its seed. */
   readonly seed: number;
-  /** How many histories run at a time. Default 4. */
+  /** How many histories run concurrently. Defaults to 4. */
   readonly parallel?: number | undefined;
 }
 
-/** How often each fault and each result has occurred. */
+/** How many times each fault and each result occurred. */
 export type Counts = Record<string, number>;
 
 export const FAULTS = [
-  'request given up',
-  'two copies at once',
-  'repeated for a lost answer',
-  'late copy',
+  'request aborted',
+  'concurrent duplicate',
+  'retry after a lost response',
+  'delayed duplicate',
   'session ended',
 ] as const;
 const STEPS = 24;
 
-/** Throws at the first difference, with the seed and the steps. */
+/** Throws at the first mismatch. The error includes the seed and the steps that led to it. */
 export async function compareWithMachine(options: HistoryOptions): Promise<Counts> {
   const counts: Counts = {};
   await forEachHistory(options, async (store, random) => {
@@ -102,7 +103,7 @@ class History {
 
   async run(): Promise<void> {
     for (const session of this.#live) session.listen();
-    // A backend may take other paths while a name has followers.
+    // A backend may use different code paths while a name has subscribers.
     const checkFollowers = this.#random.chance(0.3) ? this.#follow() : undefined;
     try {
       for (let step = 1; step <= STEPS; step++) {
@@ -142,14 +143,14 @@ class History {
 
   async #transmit(session: TestSession, batch: Batch): Promise<readonly Result[]> {
     if (this.#random.chance(0.1)) {
-      this.#noteFault('request given up');
+      this.#noteFault('request aborted');
       const controller = new AbortController();
       session.backend.apply(batch, controller.signal).catch(() => {});
       if (this.#random.chance(0.5)) await nextTurn();
       controller.abort();
     }
     if (!this.#random.chance(0.1)) return await session.send(batch);
-    this.#noteFault('two copies at once');
+    this.#noteFault('concurrent duplicate');
     const [one, other] = await Promise.all([session.send(batch), session.send(batch)]);
     assert.deepEqual(withoutNotices(one), withoutNotices(other));
     return one;
@@ -161,7 +162,7 @@ class History {
       this.#live.includes(session) &&
       this.#sent.findLast((one) => one.session === session) === sent;
     this.#noteFault(
-      isLast ? 'repeated for a lost answer' : 'late copy',
+      isLast ? 'retry after a lost response' : 'delayed duplicate',
       `${session.id}, batch ${batch.number}`,
     );
     if (isLast)
@@ -180,7 +181,7 @@ class History {
   async #checkNotices(): Promise<void> {
     for (const session of this.#live) {
       for (const due of this.#model.notices(session.id)) {
-        // The result of a move says that the lock request holds.
+        // A successful move already tells the session that it holds the lock.
         const isMoved = this.#workload.find(session, due.id)!.holds[0]!.generation > 0;
         if (due.state === 'held' && isMoved) continue;
         const notice = await session.waitForNotice(due);
@@ -211,19 +212,19 @@ class History {
         assert.equal(
           slot !== undefined,
           typeof mode === 'object',
-          'exactly the permits have a slot',
+          'Permits must have a slot, and other lock requests must not.',
         );
         const { session, id } = this.#workload.lockRequests.find(({ holds }) =>
           holds.some((hold) => hold.name === name && hold.token === token),
         )!;
         const notice = session.findNotice({ id, name, state: 'held' });
         if (notice?.state === 'held')
-          assert.equal(notice.slot, slot, 'a permit keeps the slot of its notice');
+          assert.equal(notice.slot, slot, 'A permit must keep the slot that its notice reported.');
       }
     }
   }
 
-  /** Returns a function that waits until the followers have the state of the machine. */
+  /** Opens the streams, and returns a function that waits for them to match the model. */
   #follow(): () => Promise<void> {
     const store = this.#store;
     const states = store.follow((signal) => store.other.followHolders(store.a, signal)).items;
@@ -237,11 +238,11 @@ class History {
       );
       await store.until(
         () => isDeepStrictEqual(describeLockRequests(states.at(-1) ?? []), holders),
-        'the follower of holders',
+        'followHolders to catch up',
       );
       await store.until(
         () => isDeepStrictEqual(replay(updates), records),
-        'the follower of records',
+        'followRecords to catch up',
       );
     };
   }

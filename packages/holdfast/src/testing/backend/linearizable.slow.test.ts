@@ -52,11 +52,11 @@ describe('histories with a known result', () => {
     expect(verdict(write(1, 0, 10), read(1, 1, 2), read(1, 3, 4))).toBe(true);
   });
 
-  it('refuses the old value after the new one was read during a write', () => {
+  it('rejects the old value after the new value was read during a write', () => {
     expect(verdict(write(1, 0, 10), read(1, 1, 2), read(0, 3, 4))).toBe(false);
   });
 
-  it('refuses a stale read after a write was answered', () => {
+  it('rejects a stale read after a write was acknowledged', () => {
     expect(verdict(write(1, 0, 1), read(0, 2, 3))).toBe(false);
   });
 

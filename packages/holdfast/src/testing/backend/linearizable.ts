@@ -1,24 +1,24 @@
 /**
- * A linearizability checker. It searches for an order of the operations in which each takes effect
- * at one moment between its call and its return, and all give the observed answers.
+ * A linearizability checker. It searches for an order in which every operation takes effect at a
+ * single point between its call and its return, and produces the observed result.
  *
- * This is the algorithm of Wing and Gong with Lowe's cache of visited states. It repeatedly takes
- * an operation that was called before any open operation returned, and backtracks when no operation
- * fits. With `partition`, each key is searched separately. An operation with an unknown outcome may
- * take effect at any time after its call, or never.
+ * It uses Wing and Gong's algorithm with Lowe's cache of visited states. The search repeatedly
+ * picks an operation that was called before any remaining operation returned, and backtracks when
+ * none fits. With `partition`, each key is searched separately. An operation with an unknown
+ * outcome may take effect at any time after its call, or never.
  *
- * With `revision`, the search rarely backtracks: operations with a revision can only occur in the
- * order of their revisions, so only those with an unknown outcome are tried at several positions.
+ * With `revision`, the search rarely backtracks. Operations that have a revision must occur in
+ * revision order, so only operations with an unknown outcome are tried in several positions.
  */
 import { seededRandom } from '../../base/random.ts';
 
 /** One operation as observed by its caller. */
 export interface Operation<Input, Output> {
   readonly input: Input;
-  /** The answer; absent if the outcome is unknown. */
+  /** The response, or `undefined` if the outcome is unknown. */
   readonly output?: Output;
   readonly callMs: number;
-  /** When the answer arrived. Ignored if the outcome is unknown. */
+  /** When the response arrived. Ignored if the outcome is unknown. */
   readonly returnMs: number;
 }
 
@@ -26,8 +26,7 @@ export interface Operation<Input, Output> {
 export interface SequentialModel<State, Input, Output> {
   readonly initial: State;
   /**
-   * Returns the state after the operation, or `undefined` if it cannot answer `output` in this
-   * state.
+   * Returns the next state, or `undefined` if the operation can't produce `output` from this state.
    */
   step(state: State, input: Input, output: Output | undefined): State | undefined;
   /** Identifies a state: equal states must have equal keys. */
@@ -40,7 +39,7 @@ export interface SequentialModel<State, Input, Output> {
    */
   readonly replaces?: boolean;
   /**
-   * The store's revision in an answer, if it has one. Every write must have a revision of its own.
+   * Extracts the store's revision from a response, if any. Every write must have a unique revision.
    */
   revision?(output: Output): number | undefined;
 }
@@ -86,7 +85,7 @@ function partition<State, Input, Output>(
 
 interface Frame<State> {
   readonly state: State;
-  /** If the last operation had an unknown outcome: the state before it. */
+  /** The state before the last operation, if that operation had an unknown outcome. */
   readonly stateIfSkipped: State | undefined;
   /** Operations that may come next. `tried` of them have been tried. */
   readonly candidates: readonly number[];
@@ -97,7 +96,7 @@ class Search<State, Input, Output> {
   readonly #operations: readonly Operation<Input, Output>[];
   readonly #model: SequentialModel<State, Input, Output>;
   readonly #revisions: readonly (number | undefined)[];
-  /** The remaining operations, by the time of their call. */
+  /** The remaining operations, sorted by call time. */
   readonly #remaining: Links;
   /** The remaining operations with a revision, the lowest first. */
   readonly #byRevision: Links;

@@ -1,6 +1,7 @@
 /**
- * Checks the answers of a backend against the machine. A backend chooses its own session ids, tokens and slots, so the model
- * translates them: tokens must only rise for each name, and slots must only be free and in range.
+ * Checks a backend's results against the reference state machine. Backends choose their own session
+ * IDs, tokens, and slots, so the model translates them. It only requires that tokens increase for
+ * each name, and that slots are free and in range.
  */
 import assert from 'node:assert/strict';
 import type {
@@ -18,7 +19,7 @@ import { MemoryTables } from '../../backend/memory.ts';
 import type { Token } from '../../model/token.ts';
 import { IDENTITY } from './test-store.ts';
 
-/** The tokens of a backend and of the machine, for each name or key. */
+/** Maps the backend's tokens to the state machine's tokens, per name or key. */
 class TokenMap {
   readonly #toMachine = new Map<string, Map<Token, Token>>();
   readonly #toBackend = new Map<Token, Token>();
@@ -27,7 +28,7 @@ class TokenMap {
     const known = this.#toMachine.get(name) ?? new Map<Token, Token>();
     assert(
       Number.isSafeInteger(token) && token > Math.max(0, ...known.keys()),
-      `${name}: ${token} does not rise`,
+      `Token ${token} for ${name} isn't higher than the previous token.`,
     );
     this.#toMachine.set(name, known.set(token, machineToken));
     this.#toBackend.set(machineToken, token);
@@ -48,7 +49,7 @@ export class Model {
   readonly #numbers = new Map<SessionId, number>();
   readonly #tokens = new TokenMap();
   readonly #versions = new TokenMap();
-  /** All notices that have been true at some time. */
+  /** Every notice that was accurate at some point. */
   readonly #trueNotices = new Set<string>();
 
   constructor(ids: readonly SessionId[]) {
@@ -71,7 +72,7 @@ export class Model {
     );
   }
 
-  /** Applies an operation. Throws unless the backend may answer it with `result`. */
+  /** Applies an operation, and throws if `result` isn't a valid result for it. */
   apply(session: SessionId, operation: Operation, result: Result): void {
     const number = (this.#numbers.get(session) ?? 0) + 1;
     this.#numbers.set(session, number);
@@ -101,14 +102,17 @@ export class Model {
     this.#machine.end(session, 0);
   }
 
-  /** Those that the session must get eventually. */
+  /** Returns the notices that the session must eventually receive. */
   notices(session: SessionId): Notice[] {
     return this.#machine.notices(session) ?? [];
   }
 
   checkNotice(session: SessionId, notice: Notice): void {
     const key = noticeKey(session, notice);
-    assert(this.#trueNotices.has(key), `the notice "${key}" was never true`);
+    assert(
+      this.#trueNotices.has(key),
+      `The backend sent the notice "${key}", which was never true.`,
+    );
   }
 
   checkQueues(names: readonly string[], queues: readonly Queue[]): void {
@@ -141,7 +145,10 @@ export class Model {
       .items.map((record) => ({ ...record, version: this.#versions.toBackend(record.version) }));
   }
 
-  /** Equal for two orders of the same operations, if no later answer can tell them apart. */
+  /**
+   * Two orderings of the same operations get the same fingerprint if no later result can tell them
+   * apart.
+   */
   fingerprint(names: readonly string[]): string {
     return JSON.stringify([
       this.queues(names).map(describeQueue),
@@ -165,7 +172,7 @@ export class Model {
   }
 }
 
-/** Without what a backend may choose, or only displays. */
+/** Omits the fields that are informational or that a backend is free to choose. */
 export function describeLockRequests(lockRequests: readonly LockRequest[]): unknown[] {
   return lockRequests.map(({ token, generation, session, mode, value }) => ({
     token,
@@ -186,7 +193,7 @@ function checkSlots(holders: readonly LockRequest[]): void {
     if (slot === undefined) continue;
     assert(
       typeof mode === 'object' && slot >= 0 && slot < mode.permits && !taken.has(slot),
-      `the slot ${slot} is taken or out of range`,
+      `Slot ${slot} is already taken or out of range.`,
     );
     taken.add(slot);
   }
@@ -196,7 +203,10 @@ function noticeKey(session: SessionId, { id, name, state }: Notice): string {
   return `${session} ${id} ${name} ${state}`;
 }
 
-/** Cheaper than `assert.deepEqual`, whose message a search for an order would build thousands of times. */
+/**
+ * Cheaper than `assert.deepEqual`, which would build a diff thousands of times during a
+ * linearizability search.
+ */
 function expectSame(actual: unknown, expected: unknown): void {
   const [got, wanted] = [JSON.stringify(actual), JSON.stringify(expected)];
   assert(got === wanted, `expected ${wanted}\n     got ${got}`);

@@ -1,4 +1,7 @@
-/** The conformance suite of the backend contract: named cases, random histories, and concurrent histories. */
+/**
+ * The backend conformance suite, made up of named cases, random histories, and concurrent
+ * histories.
+ */
 import { randomInt } from 'node:crypto';
 import { invalidArgument } from '../../model/errors.ts';
 import type { SuiteCase } from '../suite-case.ts';
@@ -14,32 +17,42 @@ import { type Cases, withStore } from './test-store.ts';
 
 /** @beta */
 export interface BackendSubject {
-  /** Called for each case and each random history. */
+  /** Opens a fixture. Called once for each case and each random sequence of operations. */
   readonly open: OpenBackendFixture;
-  /** The number of random histories, and of concurrent ones. Default 20. */
+  /**
+   * How many random sequences of operations to run in the sequential test, and again in the
+   * concurrent test. Defaults to 20.
+   */
   readonly histories?: number | undefined;
-  /** Repeats the history whose failure has named this seed. Default: HOLDFAST_TEST_SEED, or a random one. */
+  /**
+   * To reproduce a failure, pass the seed from its error message. Defaults to `HOLDFAST_TEST_SEED`,
+   * or a random seed if that isn't set.
+   */
   readonly seed?: number | undefined;
 }
 
-/** The tests that every backend must pass. Some wait for sessions to expire, so allow a minute for each. @beta */
+/**
+ * Returns the tests that every lock backend must pass. Some wait for sessions to expire, so set
+ * your test timeout to a minute.
+ * @beta
+ */
 export function backendSuite({
   open,
   histories = 20,
   seed = Number(process.env.HOLDFAST_TEST_SEED ?? randomInt(2 ** 30)),
 }: BackendSubject): SuiteCase[] {
   if (typeof open !== 'function')
-    throw invalidArgument('backendSuite needs `open`, a function that returns a fixture');
-  // With other values no history would run, and the tests would pass.
+    throw invalidArgument('backendSuite requires `open`, a function that returns a fixture.');
+  // An invalid value would make the tests pass without running a single history.
   if (!Number.isSafeInteger(histories) || histories < 1)
-    throw invalidArgument(`histories must be a whole number from 1, not ${histories}`);
+    throw invalidArgument(`histories must be a whole number of at least 1, but got ${histories}.`);
   if (!Number.isSafeInteger(seed))
-    throw invalidArgument(`seed must be a whole number, not ${seed}`);
+    throw invalidArgument(`seed must be a whole number, but got ${seed}.`);
   const options = { open, histories, seed };
   return [
     ...namedCases(open),
     {
-      name: 'random histories agree with the machine',
+      name: 'random histories match the reference model',
       run: async () => void (await compareWithMachine(options)),
     },
     {

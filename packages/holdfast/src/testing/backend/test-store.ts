@@ -1,4 +1,6 @@
-/** A store under test, with short forms of its requests. It behaves as the contract asks of a client. */
+/**
+ * Wraps the backend under test with shorthand methods that follow the contract's rules for clients.
+ */
 
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
@@ -23,18 +25,18 @@ import type { Token } from '../../model/token.ts';
 import { eventually } from '../waiting.ts';
 import type { BackendFixture } from './fixture.ts';
 
-/** By their names, which state a rule of the contract. */
+/** Test cases, keyed by name. Each name states a rule from the backend contract. */
 export type Cases = Readonly<Record<string, (store: TestStore) => Promise<void>>>;
 
 export interface TestLockRequest {
   readonly id: LockRequestId;
   readonly token: Token;
-  /** Of its first name. */
+  /** The hold on the request's first name. */
   readonly hold: Hold;
   readonly session: TestSession;
 }
 
-/** What a stream has yielded, and the lasting error that has ended it. */
+/** The items that a stream yielded, and the permanent error that stopped it, if any. */
 export interface Recording<T> {
   readonly items: T[];
   error?: unknown;
@@ -82,7 +84,7 @@ export class TestStore {
     return this.fixture.namespace + name;
   }
 
-  /** Sessions belong to `backend` and `other` in turn. */
+  /** Opens a session, alternating between `backend` and `other`. */
   async session(ttlMs: number = LONG_TTL_MS): Promise<TestSession> {
     const backend = this.#sessions.length % 2 === 0 ? this.backend : this.other;
     const { namespace } = this.fixture;
@@ -92,7 +94,7 @@ export class TestStore {
     return session;
   }
 
-  /** Lock requests on a new session. */
+  /** Makes a lock request in a new session. */
   async request(
     names: string | readonly string[],
     options?: LockRequestOptions,
@@ -116,14 +118,17 @@ export class TestStore {
       [holders, waiters].map(tokensOf),
     );
     for (const { session, id } of waiters)
-      assert(!session.findNotice({ id, name, state: 'held' }), 'a waiter was told that it holds');
+      assert(
+        !session.findNotice({ id, name, state: 'held' }),
+        'A waiter was told that it holds the lock.',
+      );
   }
 
   async record(key: string): Promise<StoredRecord | undefined> {
     return (await retry(() => this.other.records({ exactly: [key] }))).items[0];
   }
 
-  /** Waits for the notice that the lock request holds a name. Returns its slot. */
+  /** Waits for the request's `held` notice and returns its slot. */
   async held(
     { session, id, hold }: TestLockRequest,
     name: string = hold.name,
@@ -132,7 +137,7 @@ export class TestStore {
     return notice.state === 'held' ? notice.slot : undefined;
   }
 
-  /** Waits for the notice that the lock request has ended. Returns its note. */
+  /** Waits for the request's `ended` notice and returns its note. */
   async ended({ session, id, hold }: TestLockRequest): Promise<string | undefined> {
     const notice = await session.waitForNotice({ id, name: hold.name, state: 'ended' });
     return notice.state === 'ended' ? notice.note : undefined;
@@ -142,7 +147,7 @@ export class TestStore {
     await session.expect({ type: 'release', id }, 'done');
   }
 
-  /** Records a stream until the end of the case, and opens it again after transient errors. */
+  /** Records a stream until the case finishes, reopening it after transient errors. */
   follow<T>(
     open: (signal: AbortSignal) => AsyncIterable<T>,
     onItem?: (item: T) => void,
@@ -182,7 +187,7 @@ export class TestSession {
   readonly id: string;
   readonly backend: Backend;
   readonly opened: OpenedSession;
-  /** From results and from the stream, with the time of their arrival. */
+  /** Notices from both batch results and the stream, with their arrival times. */
   readonly notices: (Notice & { readonly atMs: number })[] = [];
   readonly #store: TestStore;
   #stream: Recording<readonly Notice[]> | undefined;
@@ -205,7 +210,7 @@ export class TestSession {
     return { session: this.id, number: ++this.#lastNumber, operations };
   }
 
-  /** Sends a copy, as a network would. */
+  /** Sends a clone of the batch, as if it had crossed a network. */
   async send(batch: Batch): Promise<readonly Result[]> {
     const results = await retry(() => this.backend.apply(asJson(batch)));
     assert.equal(results.length, batch.operations.length);
@@ -278,7 +283,7 @@ export class TestSession {
     return retry(() => this.backend.end(this.id));
   }
 
-  /** Follows the notices from now on. Idempotent. */
+  /** Starts listening for notices. It's safe to call twice. */
   listen(): Recording<readonly Notice[]> {
     this.#stream ??= this.#store.follow(
       (signal) => this.backend.notices(this.id, signal),
@@ -295,7 +300,7 @@ export class TestSession {
     const stream = this.listen();
     const hasArrived = async (): Promise<boolean> => {
       if (stream.error) throw stream.error;
-      // A backend that polls finds ended lock requests at the next renewal.
+      // A polling backend only notices that a lock request was removed when it next renews.
       if (wanted.state === 'ended' && !this.findNotice(wanted)) await this.renew();
       return this.findNotice(wanted) !== undefined;
     };
@@ -340,7 +345,9 @@ export function typesOf(results: readonly Result[]): string[] {
   return results.map(({ type }) => type);
 }
 
-/** The copy of a batch gets the same results, except for later notices. */
+/**
+ * Strips the notices, which are the only part of a result that may change when a batch is retried.
+ */
 export function withoutNotices(results: readonly Result[]): unknown {
   return asJson(results.map((result) => ({ ...result, notices: undefined })));
 }

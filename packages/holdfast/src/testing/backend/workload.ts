@@ -1,4 +1,7 @@
-/** Makes random operations on a few names. They refer to recent lock requests and versions, which may have ended meanwhile. */
+/**
+ * Generates random operations on a few names. The operations refer to recent lock requests and
+ * versions, which may be stale by then.
+ */
 
 import type { Hold, LockRequestId, Mode, Operation, Result } from '../../backend/contract.ts';
 import type { Random } from '../../base/random.ts';
@@ -14,7 +17,10 @@ export interface KnownLockRequest {
 }
 
 const PERMITS: readonly Mode[] = [{ permits: 1 }, { permits: 2 }, { permits: 2 }, { permits: 3 }];
-/** A history keeps to one of these, because with all modes mixed, few lock requests would hold together. */
+/**
+ * Each history uses one of these mixes. If all modes were always mixed, requests would rarely share
+ * a lock.
+ */
 const MIXES: readonly (readonly Mode[])[] = [
   ['exclusive'],
   ['exclusive', 'shared', 'shared'],
@@ -23,7 +29,7 @@ const MIXES: readonly (readonly Mode[])[] = [
 ];
 
 export class Workload {
-  /** Also the keys of the records. */
+  /** The lock names, which double as record keys. */
   readonly names: readonly string[];
   readonly lockRequests: KnownLockRequest[] = [];
   readonly #versions: { readonly key: string; readonly version: Token }[] = [];

@@ -1,6 +1,6 @@
-/** Lets one piece of work run on all guards, also on one that refuses work which returns a promise. */
+/** Lets the same callback run on every guard, including guards that reject async callbacks. */
 
-/** Like `then`, but a value that is no promise is passed on at once, and no promise is made. */
+/** Like `then`, but calls `next` synchronously if `value` isn't a promise. */
 export function andThen<T, U>(
   value: T | PromiseLike<T>,
   next: (value: T) => U | PromiseLike<U>,

@@ -1,10 +1,10 @@
-/** The cases about one call of a guard: its locks, its handle, its end, and what it reports. */
+/** Test cases for a single guard call: locking, handle lifetime, cancellation, and events. */
 import assert from 'node:assert/strict';
 import { deferred } from '../../base/deferred.ts';
 import { andThen } from './and-then.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK } from './scene.ts';
 
-const FAILURE = new Error('the work has failed');
+const FAILURE = new Error('the callback failed');
 
 function fail(): never {
   throw FAILURE;
@@ -12,7 +12,7 @@ function fail(): never {
 
 export const CALL_CASES: readonly Case[] = [
   {
-    name: 'concurrent calls of withLock all take effect, and return their results',
+    name: 'concurrent withLock calls all take effect and return their results',
     needs: ['withLock'],
     async run(scene) {
       const calls = [1, 2, 3].map((result) =>
@@ -23,7 +23,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'the error of the work reaches the caller, and the next holder works',
+    name: "a callback's error reaches the caller, and the next holder can proceed",
     needs: ['withLock'],
     async run(scene) {
       await assert.rejects(
@@ -35,7 +35,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a nested call for the same lock fails, and does not hang',
+    name: 'a nested call for the same lock fails instead of hanging',
     needs: ['withLock', 'asyncCallback'],
     async run({ guard }) {
       const nested = async () => await guard.withLock(LOCK, () => {});
@@ -43,7 +43,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a call with several locks raises the mark of each',
+    name: "a call with several locks raises each lock's high-water mark",
     needs: ['withLock', 'multiLock', 'names'],
     async run(scene) {
       const older = { a: await scene.grant(), b: await scene.grant(OTHER_LOCK) };
@@ -59,7 +59,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'work that has lost its lock neither blocks the next holder nor writes',
+    name: "a callback that lost its lock can't write or block the next holder",
     needs: ['withLock', 'asyncCallback'],
     async run(scene) {
       const [hasLost, wake] = [deferred<void>(), deferred<void>()];
@@ -77,7 +77,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'the writes of failed work are undone',
+    name: 'writes are rolled back if the callback throws',
     needs: ['rollback'],
     async run(scene) {
       const callback = (handle: unknown) => andThen(scene.append(handle, 'x'), fail);
@@ -89,7 +89,7 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a handle fails after its work has ended',
+    name: "a handle can't be used after its callback finishes",
     needs: ['lifetime'],
     async run(scene) {
       const [handle] = await scene.guard.withFence(await scene.grant(), (given) => [given], {
@@ -100,32 +100,36 @@ export const CALL_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a closed guard runs no work',
+    name: "a closed guard doesn't run the callback",
     needs: ['lifetime'],
     async run(scene) {
       const { guard } = scene;
       await scene.closeGuards();
-      const call = guard.withFence(await scene.grant(), () => assert.fail('the work has run'), {
-        lock: LOCK,
-      });
+      const call = guard.withFence(
+        await scene.grant(),
+        () => assert.fail("The callback shouldn't have run."),
+        {
+          lock: LOCK,
+        },
+      );
       await assert.rejects(call, { code: 'closed' });
     },
   },
   {
-    name: 'an aborted call runs no work',
+    name: "an aborted call doesn't run the callback",
     needs: ['signal'],
     async run(scene) {
       const options = { lock: LOCK, signal: AbortSignal.abort() };
       const call = scene.guard.withFence(
         await scene.grant(),
-        () => assert.fail('the work has run'),
+        () => assert.fail("The callback shouldn't have run."),
         options,
       );
       await assert.rejects(call, { code: 'cancelled', outcome: 'rejected' });
     },
   },
   {
-    name: 'a call that is aborted during its work outlasts the work, which writes no more',
+    name: "a call that's aborted midway blocks further writes and waits for its callback",
     needs: ['signal', 'interruption', 'asyncCallback'],
     async run(scene) {
       const controller = new AbortController();
@@ -142,12 +146,12 @@ export const CALL_CASES: readonly Case[] = [
         options,
       );
       await assert.rejects(call, { code: 'cancelled' });
-      assert.ok(hasWoken, 'the call has settled before its work');
+      assert.ok(hasWoken, 'The call settled before its callback finished.');
       assert.equal(await scene.value(), undefined);
     },
   },
   {
-    name: 'admissions and refusals are reported',
+    name: 'accepted and rejected tokens are reported',
     needs: ['reports', 'grantData'],
     async run(scene) {
       const grant = await scene.variants();

@@ -1,4 +1,4 @@
-/** The cases about which holder a guard admits, one after the other and at the same time. */
+/** Test cases for which lock holders a guard accepts, both sequentially and concurrently. */
 import assert from 'node:assert/strict';
 import { sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -7,13 +7,16 @@ import { TOKEN_MAX } from '../../model/token.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK, type Scene } from './scene.ts';
 import type { GuardUnderTest } from './subject.ts';
 
-/** A slow resource gets only the minimum of each repetition, and a fast one as many as fit into the time. */
+/**
+ * Repetition limits. A slow resource runs `min` times, and a fast one runs up to `max` times within
+ * `ms`.
+ */
 const TAKEOVERS = { min: 4, max: 32, ms: 1_500 };
 const WRITES = { min: 6, max: 50, ms: 20 };
 
 export const FENCING_CASES: readonly Case[] = [
   {
-    name: 'a holder writes many times, and the next one reads the last value',
+    name: 'a holder can write repeatedly, and the next holder reads the last value',
     async run(scene) {
       const grant = await scene.grant();
       assert.equal(await scene.read(grant), undefined);
@@ -22,7 +25,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'older holders are refused after a newer one has written',
+    name: 'older holders are rejected after a newer holder writes',
     async run(scene) {
       const oldest = await scene.grant();
       const [older, newer] = await scene.olderAndNewer();
@@ -34,7 +37,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'an older holder is refused after a newer one has only read',
+    name: 'an older holder is rejected even if the newer holder has only read',
     async run(scene) {
       const [older, newer] = await scene.olderAndNewer();
       await scene.read(newer);
@@ -43,7 +46,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'the mark outlives the guard',
+    name: 'the high-water mark survives reopening the guard',
     async run(scene) {
       const [older, newer] = await scene.olderAndNewer();
       await scene.write(newer, 'new');
@@ -54,7 +57,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a guard sees the mark that another guard has raised',
+    name: 'a guard sees a high-water mark that another guard raised',
     needs: ['sharing'],
     async run(scene) {
       const [older, newer] = await scene.olderAndNewer();
@@ -68,7 +71,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'each lock has a mark of its own',
+    name: 'each lock has its own high-water mark',
     needs: ['names'],
     async run(scene) {
       const older = await scene.grant(OTHER_LOCK);
@@ -78,7 +81,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'a grant of another lock, and a text that is no grant, are refused',
+    name: 'malformed grants and grants for a different lock are rejected',
     needs: ['verification'],
     async run(scene) {
       await scene.expectRejection(await scene.grant(OTHER_LOCK), 'wrong-lock');
@@ -87,7 +90,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'tokens are compared as numbers, exactly, up to the highest',
+    name: 'tokens are compared numerically, without losing precision up to the maximum',
     needs: ['grantData'],
     async run(scene) {
       const grant = await scene.variants();
@@ -96,7 +99,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'the same token of another session, and a token of another backend, are refused',
+    name: 'the same token from another session and any token from another backend are rejected',
     needs: ['grantData'],
     async run(scene) {
       const grant = await scene.variants();
@@ -119,7 +122,7 @@ export const FENCING_CASES: readonly Case[] = [
     ),
   ),
   {
-    name: 'holders that race take effect in the order of their tokens',
+    name: 'racing holders take effect in token order',
     needs: ['ordering'],
     async run(scene) {
       const guards = [scene.guard, await scene.open()];
@@ -133,7 +136,7 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'what a newer holder has read stays, although an older one writes continuously',
+    name: "a newer holder's reads are stable while an older holder writes continuously",
     needs: ['ordering', 'asyncCallback'],
     async run(scene) {
       const other = await scene.open();
@@ -141,13 +144,13 @@ export const FENCING_CASES: readonly Case[] = [
     },
   },
   {
-    name: 'no update is lost if the work tries to commit by itself',
+    name: 'no update is lost if the callback tries to commit by itself',
     needs: ['ordering', 'rollback', 'transactionControl', 'asyncCallback'],
     async run(scene) {
       const { fixture } = scene;
       assert.ok(
         fixture.commit,
-        'give the fixture a `commit`, or a reason in lacks.transactionControl',
+        'The fixture has no `commit` method. Add one, or give a reason in `lacks.transactionControl`.',
       );
       const commit = async (handle: unknown) => fixture.commit?.(handle);
       const [older, newer] = await scene.olderAndNewer();
@@ -169,7 +172,10 @@ export const FENCING_CASES: readonly Case[] = [
   },
 ];
 
-/** Finds a gap between the check of a mark and the write. The writes are limited, because a guard may wait for their end. */
+/**
+ * Looks for a race between the token check and the write. The number of writes is capped, because a
+ * guard may wait for them to finish.
+ */
 async function takeOver(
   scene: Scene,
   other: GuardUnderTest<unknown>,
@@ -194,10 +200,13 @@ async function takeOver(
   };
   const [first, second] = await other.withFence(newer, readTwice, { lock: LOCK });
   await Promise.allSettled([writing]);
-  assert.equal(second, first, 'an older holder has written after a newer one has read');
+  assert.equal(second, first, 'An older holder wrote after a newer holder had read.');
 }
 
-/** Odd rounds wait for a part of one write. Even rounds count microtasks, because a store in memory lets no timer run. */
+/**
+ * Odd rounds wait for a fraction of a write. Even rounds wait for microtasks instead, because an
+ * in-memory store never yields to timers.
+ */
 async function waitForOffset(round: number, writeMs: number): Promise<void> {
   if (round % 2 === 1) await sleep(systemClock, (writeMs * (round % 5)) / 5);
   else for (let turn = 0; turn < round / 2; turn++) await Promise.resolve();
@@ -212,8 +221,9 @@ async function repeat(
 }
 
 /**
- * Both holders try to read before either writes. A guard may refuse the older holder, or let one of them wait.
- * With `hasMark` the older holder need not change the mark, so storing the mark cannot stand in for locking it.
+ * Both holders try to read before either writes. A guard may reject the older holder or make one of
+ * them wait. With `hasMark`, the older holder doesn't need to update the high-water mark, which
+ * catches guards that only lock the mark when they update it.
  */
 async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean): Promise<void> {
   const [older, newer] = await scene.olderAndNewer();
@@ -243,11 +253,11 @@ async function expectOrder(scene: Scene, calls: readonly Promise<unknown>[]): Pr
   const results = await Promise.allSettled(calls);
   await calls.at(-1);
   const value = (await scene.value()) ?? '';
-  assert.equal(value, [...value].sort().join(''), 'an older holder has written after a newer one');
+  assert.equal(value, [...value].sort().join(''), 'An older holder wrote after a newer holder.');
   for (const [index, { status }] of results.entries()) {
     assert.ok(
       status === 'rejected' || value.includes(`${index}`),
-      `the update ${index} is lost from "${value}"`,
+      `Update ${index} was lost: the final value is "${value}".`,
     );
   }
 }

@@ -1,4 +1,4 @@
-/** What one case of the guard suite works with: a resource, its guards, and a client that grants locks in memory. */
+/** The setup for one guard test case: a resource, its guards, and an in-memory lock client. */
 import assert from 'node:assert/strict';
 import { waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -18,7 +18,10 @@ export interface Case {
 export const LOCK = 'orders/a';
 export const OTHER_LOCK = 'orders/b';
 
-/** Gives another holder time for a step. A correct guard may keep that holder waiting, so the time is limited. */
+/**
+ * Gives another holder time to finish a step. The wait has a timeout, because a correct guard may
+ * block that holder.
+ */
 export async function allowTimeFor(step: Promise<unknown>): Promise<void> {
   await waitAtMost(systemClock, 300, Promise.allSettled([step]));
 }
@@ -37,12 +40,14 @@ export class Scene {
     this.#canShare = canShare;
   }
 
-  /** The first of the open guards. Only the cases that need `withLock` call that. */
+  /**
+   * The first open guard. `withLock` may be missing, so only cases that list it in `needs` call it.
+   */
   get guard(): Required<GuardUnderTest<unknown>> {
     return this.#guards[0] as Required<GuardUnderTest<unknown>>;
   }
 
-  /** Opens a further guard, or returns the open one if a resource has only one. */
+  /** Opens another guard, or returns the existing guard if the resource only supports one. */
   async open(): Promise<GuardUnderTest<unknown>> {
     if (this.guard && !this.#canShare) return this.guard;
     const guard = await this.fixture.open({
@@ -59,7 +64,10 @@ export class Scene {
     await Promise.all(this.#guards.splice(0).map((guard) => guard.close()));
   }
 
-  /** The grant is text, because a live grant would refuse itself, and the guard would not be tested. */
+  /**
+   * Returns a serialized grant. A live grant knows that it was released, so it would fail before
+   * the guard checked its token.
+   */
   grant(lock: string = LOCK): Promise<PresentedGrant> {
     return this.fixture.acquire?.(this.locks, lock) ?? this.locks.withLock(lock, String);
   }
@@ -86,7 +94,10 @@ export class Scene {
     });
   }
 
-  /** Reads `a`, awaits `pause`, and writes it with one more character. A lost update loses a character. */
+  /**
+   * Reads `a`, awaits `pause`, and writes the value back with a character appended. A lost update
+   * shows up as a missing character.
+   */
   append(handle: unknown, character: string, pause?: () => Promise<unknown>): unknown {
     return andThen(this.fixture.read(handle, 'a'), (before) =>
       andThen(pause?.(), () => this.fixture.write(handle, 'a', (before ?? '') + character)),

@@ -6,28 +6,42 @@ import type { Guard } from '../../guard/guard.ts';
 
 /** @beta */
 export interface GuardSubject<Handle> {
-  /** Makes a resource without data and marks. Each case calls it once. */
+  /** Creates an empty resource with no data or high-water marks. Called once per test case. */
   create(): Promise<GuardFixture<Handle>>;
-  /** The features that this guard does not have, each with the reason. Their cases are left out. */
+  /**
+   * Features that your guard doesn't support, each mapped to a reason. Cases that need them are
+   * skipped.
+   */
   readonly lacks?: Readonly<Partial<Record<GuardFeature, string>>> | undefined;
 }
 
-/** One resource, with a text under each of the names `a` and `b`. The lock of `a` is `orders/a`. @beta */
+/**
+ * A resource that stores two strings, named `a` and `b`. They're protected by the locks `orders/a`
+ * and `orders/b`.
+ * @beta
+ */
 export interface GuardFixture<Handle> {
-  /** Opens a guard as another process would: it should share nothing with the other guards but the resource. */
+  /**
+   * Opens a guard as if from a separate process. Guards should share nothing except the resource.
+   */
   open(options: GuardSuiteOptions): Promise<GuardUnderTest<Handle>>;
-  /** Returns undefined before the first write. */
+  /** Reads a value. Returns `undefined` if it hasn't been written yet. */
   read(handle: Handle, name: string): string | undefined | Promise<string | undefined>;
-  /** Like `read`, it may return a promise, unless the guard lacks `asyncCallback`. */
+  /**
+   * Writes a value. Like `read`, it can return a promise unless the guard lacks `asyncCallback`.
+   */
   write(handle: Handle, name: string, value: string): unknown;
-  /** Tries to commit as careless work would. A guard needs it unless it lacks `asyncCallback`, `rollback` or `transactionControl`. */
+  /**
+   * Tries to commit through the handle, as a buggy callback might. Required unless the guard lacks
+   * `asyncCallback`, `ordering`, `rollback`, or `transactionControl`.
+   */
   commit?(handle: Handle): Promise<unknown>;
   /**
-   * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
-   * accept `String(grant)` needs it.
+   * Acquires and releases a lock, and returns a grant whose holder hasn't noticed the release. You
+   * only need this if your guard doesn't accept `String(grant)`.
    */
   acquire?(locks: LockClient, lock: string): Promise<PresentedGrant>;
-  /** Removes the resource. The suite has closed the guards before. */
+  /** Removes the resource. Called after the suite closes the guards. */
   close?(): Promise<unknown>;
 }
 
@@ -47,31 +61,39 @@ export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'withFence' 
 
 /** @beta */
 export type GuardFeature =
-  /** The guard takes locks itself. */
+  /** The guard can acquire locks itself. */
   | 'withLock'
-  /** `withLock` takes several names at once. */
+  /** `withLock` accepts several lock names. */
   | 'multiLock'
-  /** The work may return a promise. */
+  /** The callback can return a promise. */
   | 'asyncCallback'
   /** The guard protects more than one name. */
   | 'names'
   /** Two guards can be open on one resource at once. */
   | 'sharing'
-  /** The guard orders the reads and writes of holders that work at the same time. */
+  /** The guard orders reads and writes from concurrent holders. */
   | 'ordering'
-  /** The writes of failed work are undone. */
+  /** Writes are rolled back if the callback throws. */
   | 'rollback'
-  /** The work can ask its handle to end the transaction, as with the statement `commit`. */
+  /**
+   * The callback can try to end the transaction through its handle, for example with a `commit`
+   * statement.
+   */
   | 'transactionControl'
-  /** A handle fails after its work has ended, and the guard after `close`. */
+  /**
+   * A handle stops working once its callback finishes, and the guard stops working after `close`.
+   */
   | 'lifetime'
-  /** `withFence` takes a signal. */
+  /** `withFence` accepts an abort signal. */
   | 'signal'
-  /** A handle fails after that signal has aborted. */
+  /** A handle stops working once the call's signal is aborted. */
   | 'interruption'
   /** The guard calls `onAccept` and `onReject`. */
   | 'reports'
-  /** The guard reads grants as data, so the suite can change their token, session and backend ID. */
+  /**
+   * The guard accepts grants as plain data, so the suite can alter their token, session, and
+   * backend ID.
+   */
   | 'grantData'
-  /** The guard checks that a value is a grant of the right lock. */
+  /** The guard verifies that a grant is well formed and belongs to the right lock. */
   | 'verification';

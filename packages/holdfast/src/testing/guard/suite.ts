@@ -1,4 +1,7 @@
-/** The suite that every guard runs, for any test runner. It does not test what survives a crash of the resource. */
+/**
+ * The guard conformance suite, which works with any test runner. It doesn't test durability when
+ * the resource crashes.
+ */
 
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../../client/client.ts';
@@ -11,10 +14,14 @@ import { type Case, Scene } from './scene.ts';
 import type { GuardSubject } from './subject.ts';
 
 const CASES = [...FENCING_CASES, ...CALL_CASES];
-/** Not every test runner limits the time of a test. */
+/** The suite has its own timeout, because not every test runner enforces one. */
 const STEP_MS_MAX = 45_000;
 
-/** Returns the cases for a guard. Run them one after the other. Errors: `invalid-argument`. @beta */
+/**
+ * Returns the conformance tests for a guard. Run them sequentially. Throws `invalid-argument` if
+ * `create` is missing or `lacks` is invalid.
+ * @beta
+ */
 export function guardSuite<Handle>(subject: GuardSubject<Handle>): SuiteCase[] {
   checkSubject(subject);
   const applicable = CASES.filter(
@@ -25,12 +32,12 @@ export function guardSuite<Handle>(subject: GuardSubject<Handle>): SuiteCase[] {
 
 function checkSubject<Handle>(subject: GuardSubject<Handle>): void {
   if (typeof subject?.create !== 'function')
-    throw invalidArgument('expected guardSuite({ create, lacks })');
+    throw invalidArgument('guardSuite requires `create`, a function that returns a fixture.');
   const features = new Set<string>(CASES.flatMap(({ needs = [] }) => needs));
   for (const [feature, reason] of Object.entries(subject.lacks ?? {})) {
     if (features.has(feature) && typeof reason === 'string' && reason) continue;
     throw invalidArgument(
-      `lacks.${feature}: expected a reason for one of ${[...features].join(', ')}`,
+      `lacks.${feature} is invalid: expected a reason (a nonempty string) for one of these features: ${[...features].join(', ')}.`,
     );
   }
 }

@@ -1,4 +1,7 @@
-/** Runs all attacks on the locks of one group, and the control with one more liar. */
+/**
+ * Runs every lock attack against one witness group, and then the control with one more Byzantine
+ * witness.
+ */
 
 import type { Context, Report } from '../../../../../../scripts/experiment.ts';
 import { startWitnesses } from '../../../../../../test/support/servers/witnesses.ts';

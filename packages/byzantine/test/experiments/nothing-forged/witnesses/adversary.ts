@@ -1,4 +1,7 @@
-/** The network between holders and witnesses, with the keys of the liars. It records all messages, and makes certificates of them. */
+/**
+ * A malicious network between holders and witnesses. It has the Byzantine witnesses' keys, and
+ * assembles certificates from the messages that it records.
+ */
 import { readFileSync } from 'node:fs';
 import {
   draftLease,

@@ -1,4 +1,4 @@
-/** Planned attacks on locks. Each returns the harm that it has done, and throws if it could not be carried out. */
+/** Scripted attacks on locks. Each returns the damage it did, or throws if it couldn't run. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { draftLease } from '../../../../../../test/support/servers/witnesses.ts';
@@ -54,7 +54,7 @@ export async function shareToken({ adversary, guards }: Scene, lock: string): Pr
     imitateGrant(second, await adversary.assemble(second.claims)),
   );
   const winner = imitateGrant(first, await adversary.assemble(first.claims));
-  // This also shows that guards accept an imitation with the right key.
+  // This also confirms that guards accept a crafted request if it's signed with the right key.
   assert.equal(await guards.writeFile(winner), 1, 'the first writes a file');
   if (writes === 0) assert.equal(await guards.writeHttp(winner), 1, 'the first writes by HTTP');
   return writes;

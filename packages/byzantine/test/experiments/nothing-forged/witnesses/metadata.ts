@@ -1,7 +1,10 @@
 /**
- * A sequencer with the keys of f witnesses attacks the real processes of the others. They must sign nothing but the commits
- * of the holders, and readers must refuse old states. An honest sequencer must then get all files from the witnesses, and
- * its successor log must end the old one. Control: with one more key, a file is both paid and unpaid.
+ * A malicious sequencer that has f witnesses' keys attacks the remaining witness processes. They
+ * must only sign commits from lock holders, and readers must reject stale state. An honest
+ * sequencer must then be able to recover every file from the witnesses and start a new log that
+ * supersedes the old one.
+ *
+ * Control: with one more key, the same file reads as both paid and unpaid.
  */
 import { sign } from 'node:crypto';
 import { writeFileSync } from 'node:fs';

@@ -1,6 +1,7 @@
 /**
- * Holders take turns at one lock and write, while the adversary repeats and recombines all that it has recorded. It changes
- * a write before it delivers the original, so that the forgery has an unused number and a live certificate.
+ * Holders take turns writing under one lock while the adversary replays and recombines recorded
+ * messages. It sends a tampered write before delivering the original, so the forgery has an unused
+ * sequence number and a valid certificate.
  */
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';

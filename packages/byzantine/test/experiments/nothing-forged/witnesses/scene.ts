@@ -1,4 +1,4 @@
-/** What the adversary attacks: holders on a backend that lies, and the file and HTTP guards. */
+/** The system under attack: lock holders on a Byzantine backend, plus the file and HTTP guards. */
 import { existsSync, mkdtempSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
@@ -71,7 +71,7 @@ export async function openScene(
   liars: number,
 ): Promise<Scene> {
   const adversary = new Adversary(group, liars, seededRandom(context.seed));
-  // The backend shows each holder a state of its own, so it grants every lock to both, with the same tokens.
+  // The backend shows each holder a separate state, so both get every lock, with the same tokens.
   const openClient = async (): Promise<LockClient> => {
     const locks = await connect(openMemoryBackend(), { log: () => {} });
     context.cleanup(() => locks.close());

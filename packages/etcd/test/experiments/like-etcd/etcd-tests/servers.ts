@@ -1,6 +1,6 @@
 /**
- * Starts and stops our servers on behalf of etcd's test clusters, over HTTP. `/start` takes the
- * configuration of a member and returns the path of a socket. `/stop` ends that server.
+ * An HTTP API that lets etcd's test clusters start and stop our servers. `/start` takes a member's
+ * configuration and returns a socket path, and `/stop` shuts that server down.
  */
 import { createSecretKey, randomBytes } from 'node:crypto';
 import { once } from 'node:events';

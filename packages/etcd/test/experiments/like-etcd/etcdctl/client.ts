@@ -1,7 +1,4 @@
-/**
- * Runs `etcdctl` commands against one server and removes from their output what differs between any
- * two servers.
- */
+/** Runs `etcdctl` commands and normalizes the parts of their output that vary between servers. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';

@@ -1,12 +1,11 @@
 /**
- * The `etcdctl` commands of the comparison, in order. `$LEASE` and `$MEMBER` stand for values
- * captured from earlier output of the same server; `$FILE` and `$HOST` for its snapshot file and
- * address.
+ * The `etcdctl` commands to compare, in order. `$LEASE` and `$MEMBER` are replaced with values from
+ * the same server's earlier output. `$FILE` is its snapshot file, and `$HOST` is its address.
  */
 export interface Step {
   readonly args: readonly string[];
   readonly input?: string;
-  /** For a long-running command: runs these commands meanwhile, then interrupts it. */
+  /** Commands to run while a long-running command is active. It's interrupted once they finish. */
   readonly during?: readonly (readonly string[])[];
   /** Captures a value from the output for later steps. */
   readonly capture?: { readonly name: string; readonly from: RegExp };

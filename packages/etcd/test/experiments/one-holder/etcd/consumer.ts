@@ -16,7 +16,8 @@ export class Consumer {
   constructor(kv: Kv, from: number) {
     this.#next = from;
     this.#done = this.#run(kv);
-    // `stop` reports the error. Until then it must not end the process as an unhandled rejection.
+    // `stop` reports the error later. Until then, keep it from crashing the process as an unhandled
+    // rejection.
     this.#done.catch(() => {});
   }
 

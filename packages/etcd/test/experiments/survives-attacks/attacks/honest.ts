@@ -1,6 +1,7 @@
 /**
- * An honest client that reads, writes durably, takes a lock, sends requests of 100 KB and renews a short lease. A message
- * asks it to do so for a number of milliseconds. It repeats no request.
+ * A well-behaved client that reads, writes durably, acquires a lock, sends 100 KB requests, and
+ * renews a short lease. An IPC message tells it how many milliseconds to run. It never retries a
+ * request.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { quantile } from '../../../../../../test/experiments/support/child.ts';

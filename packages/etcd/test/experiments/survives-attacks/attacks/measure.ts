@@ -1,4 +1,7 @@
-/** Attacks a server in one way after another, and checks what it promises an honest client meanwhile. */
+/**
+ * Runs each attack in turn, and checks that the server keeps its guarantees to a well-behaved
+ * client.
+ */
 import { readFileSync } from 'node:fs';
 import type { Context, Results } from '../../../../../../scripts/experiment.ts';
 import { ask, startChild } from '../../../../../../test/experiments/support/child.ts';
@@ -20,7 +23,7 @@ export interface Scenario {
   readonly server: ServerSettings;
   /** The program of the attacker. */
   readonly attacker: 'stranger' | 'tenant';
-  /** A control runs only this attack, and repeats it until it has done harm. */
+  /** The control runs only this attack, over and over until it causes damage. */
   readonly control?: string;
 }
 

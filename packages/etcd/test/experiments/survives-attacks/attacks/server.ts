@@ -1,4 +1,4 @@
-/** Runs the server that is attacked, in its own process. Its first message is the port. */
+/** Runs the target server in its own process. Its first IPC message is the port. */
 import { execFileSync } from 'node:child_process';
 import { openFileKv } from '../../../../src/kv/file/kv.ts';
 import { openKv } from '../../../../src/kv/open.ts';

@@ -1,6 +1,6 @@
 /**
- * Runs the attack named by the last message. Restarts it when the server has closed half of its
- * connections, or has answered.
+ * Runs the attack named in the latest IPC message, and restarts it whenever the server responds or
+ * closes half of its connections.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { runInBackground } from '../../../../../../test/experiments/support/priority.ts';
@@ -8,7 +8,7 @@ import { Attacker } from './stranger-attacks.ts';
 
 const [port = '', token = ''] = process.argv.slice(2);
 const CHECK_EVERY_MS = 500;
-/** Attacks that end by themselves and must be restarted. */
+/** Attacks that run to completion and have to be restarted. */
 const REPEATED = new Set([
   'made-up logins',
   'forged tokens',

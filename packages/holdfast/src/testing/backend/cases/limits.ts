@@ -1,11 +1,13 @@
-/** Conformance cases for the largest requests that every backend must accept, and for a store without room. */
+/**
+ * Conformance cases for the largest requests that every backend must accept, and for a full store.
+ */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { LIMITS } from '../../../backend/contract.ts';
 import { type Cases, put, type TestStore, typesOf, write } from '../test-store.ts';
 import { replay } from './records.ts';
 
-/** Random, because a database compresses what it indexes. */
+/** The names are random so that a database can't compress them in its index. */
 function longestNames(store: TestStore, count: number): string[] {
   return Array.from({ length: count }, () =>
     store.name(randomBytes(LIMITS.keyBytes).toString('base64url')).slice(0, LIMITS.keyBytes),
@@ -13,7 +15,7 @@ function longestNames(store: TestStore, count: number): string[] {
 }
 
 export const LARGEST: Cases = {
-  async 'a lock request has the most names, of the greatest length'(store) {
+  async 'accepts a lock request with the maximum number and length of names'(store) {
     const names = longestNames(store, LIMITS.names);
     const holder = await store.request(names, { wait: false });
     const next = await store.request(names);
@@ -21,7 +23,7 @@ export const LARGEST: Cases = {
     for (const name of names) await store.held(next, name);
   },
 
-  async 'a write and a query have the most keys, of the greatest length'(store) {
+  async 'accepts writes and queries with the maximum number and length of keys'(store) {
     const keys = longestNames(store, LIMITS.items);
     const session = await store.session();
     const { items: updates } = store.follow((signal) =>
@@ -37,7 +39,7 @@ export const LARGEST: Cases = {
     await store.until(() => replay(updates).size === keys.length, 'the write');
   },
 
-  async 'a write has the most holds, and a query the most queues'(store) {
+  async 'accepts the maximum number of holds per write and queues per query'(store) {
     const names = longestNames(store, LIMITS.items);
     const session = await store.session();
     await session.apply(...names.map((name) => session.requesting(name)));
@@ -49,7 +51,7 @@ export const LARGEST: Cases = {
     await session.expect(write({ holds }), 'written');
   },
 
-  async 'a batch has the most operations'(store) {
+  async 'accepts a batch with the maximum number of operations'(store) {
     const session = await store.session();
     const names = longestNames(store, LIMITS.operations);
     const lockRequests = names.map((name) => session.requesting(name, { wait: false }));
@@ -64,7 +66,7 @@ export const LARGEST: Cases = {
     }
   },
 
-  async 'a batch has the most text, even if JSON makes it six times as long'(store) {
+  async 'accepts a maximum-size batch, even if JSON escaping makes it six times as long'(store) {
     const session = await store.session();
     const value = '\u0001'.repeat(LIMITS.batchBytes - store.a.length);
     await session.put(store.a, value);
@@ -75,12 +77,15 @@ export const LARGEST: Cases = {
 };
 
 function fill({ fixture }: TestStore): unknown {
-  assert(fixture.fill, 'give the fixture a `fill`, or leave out the cases of "a full store"');
+  assert(
+    fixture.fill,
+    'The fixture has no `fill` method. Add one, or skip the cases that start with "a full store".',
+  );
   return fixture.fill();
 }
 
 export const FULL_STORE: Cases = {
-  async 'what needs room is refused, and the session can still renew, release and delete'(store) {
+  async 'rejects operations that need space, but allows renewals, releases, and deletes'(store) {
     const holder = await store.request(store.a);
     const next = await store.request(store.a);
     const { session } = holder;

@@ -1,4 +1,4 @@
-/** Conformance cases for queues, their modes, and the operations on lock requests. */
+/** Conformance cases for lock queues, lock modes, and operations on lock requests. */
 
 import assert from 'node:assert/strict';
 import { systemClock } from '../../../base/node/system.ts';
@@ -9,7 +9,7 @@ const TRY = { wait: false };
 const permits = (count: number) => ({ mode: { permits: count } });
 
 export const LOCK_REQUESTS: Cases = {
-  async 'exclusive lock requests hold a name one by one, in the order of their tokens'(store) {
+  async 'exclusive requests are granted one at a time, in token order'(store) {
     const first = await store.request(store.a);
     const lockRequests = [
       first,
@@ -27,7 +27,7 @@ export const LOCK_REQUESTS: Cases = {
     assert((await store.request(store.a)).token > last);
   },
 
-  async 'a waiter that leaves lets no lock request pass the holder'(store) {
+  async "removing a waiter doesn't let another request overtake the holder"(store) {
     const [holder, second, third] = [
       await store.request(store.a),
       await store.request(store.a),
@@ -39,16 +39,14 @@ export const LOCK_REQUESTS: Cases = {
     await store.held(third);
   },
 
-  async 'a release of an unknown id is done, and spares the lock requests of other sessions'(
-    store,
-  ) {
+  async "releasing an unknown ID succeeds and doesn't affect other sessions"(store) {
     const holder = await store.request(store.a);
     await store.release({ ...holder, session: await store.session() });
     await store.release({ ...holder, id: 99 });
     await store.expectQueue(store.a, [holder]);
   },
 
-  async 'shared lock requests hold together, and do not overtake an exclusive one'(store) {
+  async "shared requests are granted together, but don't overtake an exclusive request"(store) {
     const readers = [
       await store.request(store.a, SHARED),
       await store.request(store.a, { ...SHARED, ...TRY }),
@@ -74,7 +72,7 @@ export const LOCK_REQUESTS: Cases = {
     assert.equal(await store.held(third), await store.held(first));
   },
 
-  async 'each lock request counts with its own number of permits, without overtaking'(store) {
+  async "each request uses its own permit limit and doesn't overtake earlier requests"(store) {
     const holders = [
       await store.request(store.a, permits(1)),
       await store.request(store.a, permits(2)),
@@ -90,7 +88,7 @@ export const LOCK_REQUESTS: Cases = {
     assert((await store.held(wide))! > 0);
   },
 
-  async 'lock requests of different modes exclude each other'(store) {
+  async 'requests with different modes exclude each other'(store) {
     const modes = ['exclusive', 'shared', { permits: 5 }] as const;
     const rival = await store.session();
     for (const mode of modes) {
@@ -102,7 +100,7 @@ export const LOCK_REQUESTS: Cases = {
     }
   },
 
-  async 'a lock request of several names has one token, and each queue grants on its own'(store) {
+  async 'a request for several names has one token, and each name is granted separately'(store) {
     const single = await store.request(store.b);
     const both = await store.request([store.b, store.a]);
     assert(both.token > single.token);
@@ -115,7 +113,7 @@ export const LOCK_REQUESTS: Cases = {
     for (const name of [store.a, store.b]) await store.expectQueue(name, []);
   },
 
-  async 'a lock request that may not wait holds all its names, or joins no queue'(store) {
+  async "a request with wait: false either gets all its names or isn't queued at all"(store) {
     const holder = await store.request(store.b);
     const session = await store.session();
     await session.expect(session.requesting([store.a, store.b], TRY), 'busy');
@@ -128,7 +126,7 @@ export const LOCK_REQUESTS: Cases = {
     assert.deepEqual(notices.map(({ name }) => name).sort(), [store.a, store.c]);
   },
 
-  async 'names that begin alike are independent, and a record is not a lock request'(store) {
+  async 'names with a common prefix are independent, and records are separate from locks'(store) {
     const session = await store.session();
     await session.put(store.a, 'record');
     await session.put(store.name('a/note'), 'record');
@@ -158,7 +156,7 @@ export const LOCK_REQUESTS: Cases = {
     await store.expectQueue(store.a, [candidate]);
   },
 
-  async 'a moved lock request keeps its token and slot, and ends only with its new session'(store) {
+  async 'a moved request keeps its token and slot, and belongs only to its new session'(store) {
     const first = await store.request(store.a, permits(1));
     await store.held(first);
     const moved = await (await store.session()).move(first);
@@ -173,7 +171,7 @@ export const LOCK_REQUESTS: Cases = {
     await store.held(waiter);
   },
 
-  async 'the hold of a waiter, of a former holder or of another generation allows nothing'(store) {
+  async 'rejects a hold from a waiter, a former holder, or a different generation'(store) {
     const former = await store.request(store.a);
     await store.release(former);
     const first = await former.session.request(store.a);
@@ -194,7 +192,7 @@ export const LOCK_REQUESTS: Cases = {
     await session.expect(write({ holds: [moved.hold] }), 'written');
   },
 
-  async 'a break removes a holder from one queue, and tells it the note'(store) {
+  async 'a break removes the holder from one queue and sends it the note'(store) {
     const holder = await store.request([store.a, store.b]);
     const next = await store.request(store.a);
     await next.session.expect({ type: 'break', hold: holder.hold, note: 'stuck' }, 'done');
@@ -206,7 +204,7 @@ export const LOCK_REQUESTS: Cases = {
     await store.expectQueue(store.b, []);
   },
 
-  async 'a new stream of notices tells what has happened before it'(store) {
+  async 'a new notice stream reports changes from before it was opened'(store) {
     const holder = await store.request(store.a);
     const session = await store.session();
     await session.apply(session.requesting(store.a));
@@ -225,7 +223,7 @@ export const LOCK_REQUESTS: Cases = {
     );
   },
 
-  async 'a queue shows who holds it, since when, and for how long'(store) {
+  async 'a queue reports its holder, when the lock was acquired, and the remaining TTL'(store) {
     const { session } = await store.request(store.a, SHARED);
     await store.request(store.a, permits(3));
     const { holders, waiters } = await store.queue(store.a);
@@ -241,7 +239,7 @@ export const LOCK_REQUESTS: Cases = {
     assert.equal(waiters[0]?.heldSinceMs, undefined);
   },
 
-  async 'a follower sees the present holders, and then each lasting change'(store) {
+  async 'followHolders yields the current holders, and then each change that persists'(store) {
     const first = await store.request(store.a, { value: 'one' });
     const second = await store.request(store.a);
     const { items } = store.follow((signal) => store.other.followHolders(store.a, signal));
@@ -254,12 +252,12 @@ export const LOCK_REQUESTS: Cases = {
     await first.session.move(second);
     await store.until(() => items.at(-1)![0]?.generation === 1, 'the move');
     await first.session.end();
-    await store.until(() => items.at(-1)!.length === 0, 'the end');
+    await store.until(() => items.at(-1)!.length === 0, 'the holder to be removed');
     await second.session.request(store.a);
     await store.until(() => items.at(-1)!.length === 1, 'a new holder');
   },
 
-  async 'a follower hears of the first waiter'(store) {
+  async 'followHolders yields an update when the first waiter arrives'(store) {
     await store.request(store.a);
     const { items } = store.follow((signal) => store.other.followHolders(store.a, signal));
     await store.until(() => items.length > 0, 'the first state');

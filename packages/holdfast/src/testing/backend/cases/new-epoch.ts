@@ -1,4 +1,7 @@
-/** Conformance cases for a new epoch, and for what the sessions of an older one may still do. */
+/**
+ * Conformance cases for starting a new epoch, and for what sessions from the previous epoch can
+ * still do.
+ */
 import assert from 'node:assert/strict';
 import type { Status } from '../../../backend/contract.ts';
 import { type Cases, expectLost, put, retry, type TestStore, write } from '../test-store.ts';
@@ -10,7 +13,7 @@ async function begin({ other }: TestStore): Promise<Status> {
 }
 
 export const NEW_EPOCH: Cases = {
-  async 'tokens and versions go on above the given token'(store) {
+  async 'tokens and versions continue above the given token'(store) {
     const before = await retry(() => store.backend.status());
     const above = before.lastToken + 1e9;
     const status = await retry(() => store.other.beginEpoch({ after: before.epoch, above }));
@@ -21,7 +24,7 @@ export const NEW_EPOCH: Cases = {
     assert.equal(session.opened.epoch, status.epoch);
   },
 
-  async 'a low token lowers nothing, and records stay'(store) {
+  async "passing a low token doesn't lower tokens or versions, and records are kept"(store) {
     const old = await store.request(store.a);
     const before = await old.session.put(store.b, 'kept');
     await begin(store);
@@ -31,7 +34,7 @@ export const NEW_EPOCH: Cases = {
     await session.expect(put(key, 'new', { expect: [{ key, version }] }), 'written');
   },
 
-  async 'a request can set the backend ID, and its late copy does nothing'(store) {
+  async 'a request can set the backend ID, and a delayed duplicate is ignored'(store) {
     const request = {
       after: (await retry(() => store.backend.status())).epoch,
       above: 1,
@@ -46,7 +49,7 @@ export const NEW_EPOCH: Cases = {
     await session.renew();
   },
 
-  async 'an older session can only end, and its names stay taken until then'(store) {
+  async 'an older session can only be ended, and its locks stay taken until then'(store) {
     const [old, renewing] = [await store.request(store.a), await store.session()];
     await begin(store);
     await expectLost(old.session.apply(put(store.b, 'late')));
@@ -70,7 +73,7 @@ export const NEW_EPOCH: Cases = {
     await store.held(next);
   },
 
-  async 'an older waiter gets no grant'(store) {
+  async "an older waiter isn't granted the lock"(store) {
     const [holder, waiter] = [await store.request(store.a), await store.request(store.a)];
     await begin(store);
     await holder.session.end();
@@ -79,7 +82,7 @@ export const NEW_EPOCH: Cases = {
     assert(waiter.session.notices.every(({ state }) => state !== 'held'));
   },
 
-  async 'an older hold is good only for a break'(store) {
+  async 'an older hold can only be used to break the lock'(store) {
     const old = await store.request(store.a);
     await begin(store);
     const session = await store.session();
@@ -92,7 +95,7 @@ export const NEW_EPOCH: Cases = {
     await session.request(store.a, { wait: false });
   },
 
-  async 'a follower gets all records again'(store) {
+  async 'followRecords yields a full snapshot again'(store) {
     const { items } = store.follow((signal) => store.backend.followRecords(store.a, signal));
     await store.until(() => items.length > 0, 'the first update');
     const { epoch } = await begin(store);

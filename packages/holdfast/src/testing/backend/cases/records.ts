@@ -1,14 +1,14 @@
-/** Conformance cases for records, and for the queries and streams that read a store. */
+/** Conformance cases for records, queries, and streams. */
 import assert from 'node:assert/strict';
 import type { Page, Query, RecordUpdate, StoredRecord } from '../../../backend/contract.ts';
 import { within } from '../../waiting.ts';
 import { asJson, type Cases, put, type TestStore, write } from '../test-store.ts';
 
-/** In the order of their UTF-8 bytes, which is neither that of JavaScript nor that of a language. */
+/** Sorted by UTF-8 bytes, which differs from both JavaScript's default order and locale order. */
 const SORTED = ['%', 'B', '\\', '_', 'a', 'a b', 'a-b', 'a/b', 'a0', 'é', '\uffff', '😀'];
 
 export const RECORDS: Cases = {
-  async 'the version of a key rises with each put, also across deletes'(store) {
+  async "a key's version increases with every put, even across deletes"(store) {
     const session = await store.session();
     const first = await session.put(store.a, '');
     const second = await session.put(store.a, '');
@@ -19,7 +19,7 @@ export const RECORDS: Cases = {
     assert.deepEqual(asJson(await store.record(store.a)), { key: store.a, value: '', version });
   },
 
-  async 'a write changes all its keys with one version, or none'(store) {
+  async 'a write is atomic and gives all its keys the same version'(store) {
     const { a, b, c } = store;
     const session = await store.session();
     const read = { key: a, version: await session.put(a, 'old') };
@@ -59,7 +59,7 @@ export const RECORDS: Cases = {
     await holder.session.expect(operation, 'not-held');
   },
 
-  async 'the last put of a record decides with which session it ends'(store) {
+  async 'the most recent put determines which session owns a record'(store) {
     const [first, second] = [await store.session(), await store.session()];
     for (const key of [store.a, store.b]) await first.put(key, '', true);
     await first.put(store.a, '');
@@ -81,7 +81,7 @@ export const RECORDS: Cases = {
     }
   },
 
-  async 'the last token is not below any token or version'(store) {
+  async 'lastToken is at least as high as every token and version'(store) {
     const { token, session } = await store.request(store.a);
     assert((await store.other.status()).lastToken >= token);
     const version = await session.put(store.b, '');
@@ -90,7 +90,7 @@ export const RECORDS: Cases = {
 };
 
 export const READS: Cases = {
-  async 'records are read in the order of the query, or in pages by their UTF-8 bytes'(store) {
+  async 'records are returned in the requested order, or paginated in UTF-8 byte order'(store) {
     const session = await store.session();
     await session.apply(...SORTED.toReversed().map((key) => put(store.name(key), '')));
     await checkQueries(
@@ -100,7 +100,7 @@ export const READS: Cases = {
     );
   },
 
-  async 'queues are read in the order of the query, or in pages by their UTF-8 bytes'(store) {
+  async 'queues are returned in the requested order, or paginated in UTF-8 byte order'(store) {
     const session = await store.session();
     await session.apply(
       ...[...SORTED.toReversed(), 'a'].map((name) => session.requesting(store.name(name))),
@@ -113,7 +113,7 @@ export const READS: Cases = {
     );
   },
 
-  async 'a follower gets all records of its prefix, and then their changes'(store) {
+  async 'followRecords yields all records under its prefix, and then their changes'(store) {
     const session = await store.session();
     const [old, added] = [store.name('a/old'), store.name('a/new')];
     await session.apply(put(old, ''), put(store.b, ''));
@@ -125,10 +125,10 @@ export const READS: Cases = {
     await session.put(added, '', true);
     await store.until(() => [...replay(items).keys()].join() === added, 'the changes');
     await session.end();
-    await store.until(() => replay(items).size === 0, 'the end of the ephemeral record');
+    await store.until(() => replay(items).size === 0, 'the ephemeral record to be deleted');
   },
 
-  async 'neither a follower nor a page splits a write or goes back'(store) {
+  async 'streams and pages never show a partial write or go back in time'(store) {
     const { a, b } = store;
     const prefix = store.name('');
     const { items: updates } = store.follow((signal) => store.other.followRecords(prefix, signal));
@@ -201,7 +201,7 @@ async function checkQueries<T>(
   await expect({ prefix: `${prefix}a/`, limit: 100 }, ['a/b']);
 }
 
-/** The records that a follower has after these updates. */
+/** Returns the records that a subscriber would have after applying these updates. */
 export function replay(updates: readonly RecordUpdate[]): Map<string, StoredRecord> {
   const state = new Map<string, StoredRecord>();
   for (const { isWhole, records, deleted } of updates) {

@@ -14,7 +14,9 @@ import {
 } from '../test-store.ts';
 
 export const SESSIONS: Cases = {
-  async 'a session has a new id, at least its TTL, and the origin of the backend'(store) {
+  async "a session has a unique ID, at least the requested TTL, and the backend's ID and epoch"(
+    store,
+  ) {
     const first = await store.session(60_001);
     await first.end();
     const sessions = [first, await store.session(60_001), await store.session(60_001)];
@@ -26,13 +28,13 @@ export const SESSIONS: Cases = {
     }
   },
 
-  async 'a session may last for a year'(store) {
+  async 'a session can have a TTL of one year'(store) {
     const yearMs = 365 * 86_400_000;
     await (await store.session(yearMs)).request(store.a);
     assert((await store.queue(store.a)).holders[0]!.ttlLeftMs! > 0.99 * yearMs);
   },
 
-  async 'any process can end a session with its lock requests and ephemeral records, also twice'(
+  async 'any process can end a session, even twice, removing its lock requests and ephemeral records'(
     store,
   ) {
     const { session } = await store.request(store.a);
@@ -48,7 +50,7 @@ export const SESSIONS: Cases = {
     assert.equal((await store.record(store.c))?.value, 'lasting');
   },
 
-  async 'an ended session cannot renew, write or follow its notices'(store) {
+  async "an ended session can't renew, write, or receive notices"(store) {
     const session = await store.session();
     await store.other.end(session.id);
     await expectLost(session.apply(put(store.a, 'late')));
@@ -57,7 +59,7 @@ export const SESSIONS: Cases = {
     assert.equal(await store.record(store.a), undefined);
   },
 
-  async 'renewals from any process keep a session beyond its TTL'(store) {
+  async 'renewals from any process keep a session alive beyond its TTL'(store) {
     const session = await store.session(store.fixture.ttlMs);
     const holder = await session.request(store.a);
     const waiter = await store.request(store.a);
@@ -68,7 +70,7 @@ export const SESSIONS: Cases = {
     await store.expectQueue(store.a, [holder], [waiter]);
   },
 
-  async 'a waiter gets the name after the TTL of its holder, and not before'(store) {
+  async "a waiter gets the lock once the holder's TTL expires, and no earlier"(store) {
     const clock = store.fixture.clock ?? systemClock;
     const session = await store.session(store.fixture.ttlMs);
     await session.request(store.a);
@@ -82,12 +84,12 @@ export const SESSIONS: Cases = {
     await expectLost(session.renew());
   },
 
-  async 'an expired session leaves nothing, even if no lock request waits for it'(store) {
+  async 'an expired session is cleaned up, even if nobody is waiting for its locks'(store) {
     const session = await store.session(store.fixture.ttlMs);
     const { hold } = await session.request(store.a);
     await session.put(store.b, '', true);
     await store.advance(session.opened.ttlMs + 1);
-    await store.until(async () => !(await store.record(store.b)), 'the record to end');
+    await store.until(async () => !(await store.record(store.b)), 'the record to be deleted');
     await store.expectQueue(store.a, []);
     const next = await store.session();
     await next.expect(write({ holds: [hold] }), 'not-held');
@@ -96,7 +98,7 @@ export const SESSIONS: Cases = {
     await expectLost(session.renew());
   },
 
-  async 'a waiter that has expired does not keep the name from the next one'(store) {
+  async "an expired waiter doesn't block the next waiter"(store) {
     const holder = await store.request(store.a);
     const session = await store.session(store.fixture.ttlMs);
     await session.request(store.a);
@@ -107,7 +109,7 @@ export const SESSIONS: Cases = {
     await store.held(next);
   },
 
-  async 'followers see an expiry that no other request has found'(store) {
+  async 'streams report an expiration even if no other request detects it'(store) {
     const session = await store.session(store.fixture.ttlMs);
     const writer = await store.session(store.fixture.ttlMs);
     await Promise.all([session.request(store.a), writer.put(store.b, '', true)]);
@@ -115,19 +117,19 @@ export const SESSIONS: Cases = {
     const updates = store.follow((signal) => store.backend.followRecords(store.b, signal)).items;
     await store.until(() => holders.length > 0 && updates.length > 0, 'the first states');
     await store.advance(session.opened.ttlMs + 1);
-    await store.until(() => holders.at(-1)!.length === 0, 'the holder to end');
+    await store.until(() => holders.at(-1)!.length === 0, 'the holder to expire');
     await store.until(
       () =>
         updates.some(({ isWhole, records, deleted }) =>
           isWhole ? records.length === 0 : deleted.includes(store.b),
         ),
-      'the record to end',
+      'the record to be deleted',
     );
   },
 };
 
 export const BATCHES: Cases = {
-  async 'each operation sees the earlier ones of its batch, and fails alone'(store) {
+  async 'each operation sees the earlier operations in its batch and fails independently'(store) {
     const session = await store.session();
     const attempt = () => session.requesting(store.a, { wait: false });
     const create = (value: string) =>
@@ -150,7 +152,7 @@ export const BATCHES: Cases = {
     assert.equal((await store.record(store.b))?.value, '3');
   },
 
-  async 'a copy of the last batch gets the same results, although the store has changed'(store) {
+  async 'retrying the last batch returns the same results, even if the store has changed'(store) {
     const rival = await store.request(store.a);
     const session = await store.session();
     const batch = session.batch(
@@ -174,7 +176,7 @@ export const BATCHES: Cases = {
     assert.equal(await store.record(store.c), undefined);
   },
 
-  async 'copies that arrive together are applied once, also if the first is given up'(store) {
+  async 'concurrent duplicates are applied once, even if the first is aborted'(store) {
     const session = await store.session();
     const batch = session.batch(
       session.requesting(store.a),
@@ -190,7 +192,7 @@ export const BATCHES: Cases = {
     assert.deepEqual((await store.queue(store.a)).waiters, []);
   },
 
-  async 'a batch with an older or a skipped number changes nothing'(store) {
+  async 'a batch with an out-of-sequence number has no effect'(store) {
     const session = await store.session();
     const old = session.batch(put(store.a, 'old'));
     await session.send(old);
@@ -202,7 +204,7 @@ export const BATCHES: Cases = {
     await session.put(store.a, 'next');
   },
 
-  async 'a copy of a batch does nothing after the end of its session'(store) {
+  async 'a duplicate batch has no effect after its session ends'(store) {
     const session = await store.session();
     const batch = session.batch(put(store.a, 'old'));
     await session.send(batch);
@@ -214,7 +216,7 @@ export const BATCHES: Cases = {
 };
 
 export const CLOSING: Cases = {
-  async 'after close, calls and streams fail, and sessions go on'(store) {
+  async 'calls and streams fail after close, but sessions stay alive'(store) {
     const { backend, other, a } = store;
     const holder = await store.request(a);
     const { session } = holder;
