@@ -1,6 +1,6 @@
-// delay PORT TARGET MICROSECONDS: a TCP proxy on loopback that holds each answer of the server back, as the round trip
-// of a network would. It is written in C because the timers of Node.js are only exact to a millisecond, and because a
-// proxy in Node.js would take processor time from the programs that are measured.
+// `delay PORT TARGET MICROSECONDS` is a loopback TCP proxy that delays each server response to
+// simulate network latency. It's written in C because Node.js timers only have millisecond
+// precision, and a Node.js proxy would take CPU time away from the programs being measured.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>

@@ -1,2 +1,2 @@
 #!/bin/sh
-# Starts, stops and restarts no service. See packages.mjs.
+# A no-op, so that installing a package doesn't start or stop services. See packages.mjs.
