@@ -1,11 +1,11 @@
-# In the root of the repository: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.4 .
+# Build from the repository root: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.4 .
 FROM node:22-bookworm-slim AS build
 WORKDIR /build
 COPY . ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
-# The library with its command, the server, and witnesses.
+# Pack the library and its CLI, the etcd-compatible server, and the witnesses.
 RUN npm run pack --silent
-# With the optional peer for `--metrics`.
+# prom-client is the optional peer dependency that `--metrics` needs.
 RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz prom-client@15
 
 FROM node:22-bookworm-slim
@@ -18,7 +18,7 @@ ENV HOLDFAST_METRICS_LISTEN=0.0.0.0:9090
 ENV HOLDFAST_CERT=/etc/holdfast/server/tls.crt
 ENV HOLDFAST_KEY=/etc/holdfast/server/tls.key
 ENV HOLDFAST_CLIENT_CA=/etc/holdfast/server/ca.crt
-# A number, because Kubernetes cannot tell whether a name is root.
+# Use a numeric ID, because Kubernetes can't verify that a named user isn't root.
 USER 1000:1000
 VOLUME /var/lib/holdfast
 EXPOSE 2379 9090

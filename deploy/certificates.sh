@@ -1,10 +1,11 @@
 #!/bin/sh
-# Makes a certificate authority, and certificates for a server and its clients that last a year.
-# Run it again to renew those two; it keeps the authority.
+# Creates a certificate authority (CA), plus a server and a client certificate that are valid for a
+# year. Run it again to renew both certificates with the same CA.
 set -eu
 [ $# -ge 1 ] || { echo "usage: $0 DIRECTORY [HOST_NAME...]" >&2; exit 64; }
 
-# This directory protects the keys. Its subdirectories must be readable where a container mounts them.
+# The top-level directory's permissions protect the keys. Its subdirectories have to be readable by
+# any container that mounts them.
 install -d -m 700 "$1"
 cd "$1"
 shift

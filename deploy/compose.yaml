@@ -1,4 +1,4 @@
-# First: deploy/certificates.sh deploy/tls holdfast
+# Create the TLS certificates first: deploy/certificates.sh deploy/tls holdfast
 name: holdfast
 services:
   holdfast:

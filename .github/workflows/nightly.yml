@@ -1,4 +1,4 @@
-# The experiments take too long for each change.
+# Runs the fault-injection tests, which take too long to run on every change.
 name: nightly
 on:
   schedule:
@@ -11,14 +11,15 @@ jobs:
   prove:
     runs-on: ubuntu-latest
     timeout-minutes: 260
-    # The experiments install Debian's servers, and need root for network namespaces and loop mounts.
+    # The tests install servers from Debian, and need root for network namespaces and loop mounts.
     container:
       image: node:20-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
-      # Some experiments ask git for the tracked files, and the checkout belongs to another user than the container's.
+      # Some tests ask Git for the list of tracked files. The container's user doesn't own the
+      # checkout, so Git has to be told to trust it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm run prove -- --all
       - run: for name in chaos progress late; do npm run prove -- $name --background; done

@@ -1,4 +1,5 @@
-# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of each package.
+# Publishes the packages when you push a tag such as v1.0.0. This workflow must be registered on npm
+# as a trusted publisher for each package.
 name: publish
 on:
   push:
@@ -23,9 +24,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 24
-      - name: Compare the tag with the version
+      - name: Check that the tag matches the package version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./packages/holdfast/package.json").version')"
-      - name: Name the repository, as provenance requires
+      - name: Add the repository metadata that npm provenance requires
         run: |
           url="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           for folder in packages/holdfast packages/etcd packages/byzantine; do

@@ -11,7 +11,7 @@ jobs:
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 45
-    # The tests install Debian's servers, and need root for network namespaces and loop mounts.
+    # The tests install servers from Debian, and need root for network namespaces and loop mounts.
     container:
       image: node:20-bookworm
       options: --privileged --init
@@ -20,7 +20,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
-  # As a contributor without root runs the tests.
+  # Runs the tests the way a contributor would, without root.
   quick:
     strategy:
       fail-fast: false
@@ -37,7 +37,8 @@ jobs:
           cache: npm
       - run: npm test
 
-  # The helpers that start servers are written for Linux, so these systems run folders that need none.
+  # The helpers that start test servers only work on Linux, so macOS and Windows just run the tests
+  # that don't need a server.
   portable:
     strategy:
       fail-fast: false

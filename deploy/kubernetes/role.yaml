@@ -1,5 +1,6 @@
-# The rights of holdfast/kubernetes. Apply this in the namespace of your pods, and give them
-# `serviceAccountName: holdfast`. If they have an account already, name it in the RoleBinding.
+# The permissions that holdfast/kubernetes needs. Apply this file in your pods' namespace, and set
+# `serviceAccountName: holdfast` on the pods. If they already have a service account, put its name
+# in the RoleBinding instead.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

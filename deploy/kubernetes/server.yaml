@@ -1,10 +1,12 @@
-# One Holdfast server on a volume. It needs the Secret holdfast-tls, with tls.crt, tls.key and ca.crt.
+# Runs one Holdfast server with a persistent volume. It needs a Secret named holdfast-tls that
+# contains tls.crt, tls.key, and ca.crt.
 apiVersion: v1
 kind: Service
 metadata:
   name: holdfast
 spec:
-  # Only the first pod: a second one would have a store of its own, and grant the same locks.
+  # Only route to the first pod. A second pod would have its own store, so it could grant locks that
+  # are already held.
   selector:
     statefulset.kubernetes.io/pod-name: holdfast-0
   ports:
@@ -24,7 +26,7 @@ spec:
       labels: { app.kubernetes.io/name: holdfast }
     spec:
       automountServiceAccountToken: false
-      # The server reads its options from the variables HOLDFAST_….
+      # Service links would add HOLDFAST_* variables, which the server could mistake for options.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -33,7 +35,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: holdfast
-          image: holdfast:1.0.0-rc.4 # build deploy/Dockerfile, and name your registry here
+          image: holdfast:1.0.0-rc.4 # build deploy/Dockerfile and add your registry here
           ports:
             - { name: client, containerPort: 2379 }
             - { name: metrics, containerPort: 9090 }
@@ -48,7 +50,7 @@ spec:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2
             timeoutSeconds: 2
-          # No limit for the processor, because a throttled server renews leases late.
+          # There's no CPU limit, because throttling would delay lease renewals.
           resources:
             requests: { cpu: 250m, memory: 512Mi }
             limits: { memory: 2Gi }
@@ -67,7 +69,7 @@ spec:
     - metadata:
         name: data
       spec:
-        # A block volume: the store refuses network file systems.
+        # Use block storage, because the store won't open on a network file system.
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }

@@ -1,4 +1,5 @@
-// A proxy in front of the registry. All packages are one resource, because a release consists of all of them.
+// A proxy that checks fencing tokens in front of the registry. It treats all the packages as one
+// resource, because they're released together.
 import { guardProxy } from 'holdfast/guard/http';
 
 const { PORT = 4874, REGISTRY_PORT = 4873 } = process.env;

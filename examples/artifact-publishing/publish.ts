@@ -11,7 +11,7 @@ const registry = await guardedService(GATE_URL, { locks });
 await registry.withLock('release', async (fetch) => {
   for (const name of ['server', 'client', 'docs']) {
     const answer = await fetch(`/${name}`, { method: 'PUT', body: version });
-    if (!answer.ok) throw new Error(`the registry answered ${answer.status}`);
+    if (!answer.ok) throw new Error(`The registry responded with ${answer.status}.`);
     console.log(`publishes ${name} ${version}`);
   }
 });

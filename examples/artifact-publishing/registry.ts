@@ -1,4 +1,4 @@
-// Stands for a registry that you cannot change. It keeps the last upload of each package.
+// Stands in for a registry whose code you can't change. It keeps each package's latest upload.
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 

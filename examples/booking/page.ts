@@ -1,4 +1,4 @@
-// The page: plain forms, without scripts. `html` escapes all values.
+// Renders the booking page as plain HTML forms. The `html` tag escapes every value.
 import { html } from 'hono/html';
 import { type bookings, type reports, SEATS } from './schema.ts';
 
@@ -11,8 +11,8 @@ interface View {
 
 const RESULTS = new Map([
   ['booked', 'is yours.'],
-  ['taken', 'has just gone to another guest.'],
-  ['failed', 'could not be confirmed. If it is still free, try again.'],
+  ['taken', 'was just booked by another guest.'],
+  ['failed', "couldn't be confirmed. If it's still free, try again."],
 ]);
 
 export function page({ replica, booked, latest, query }: View) {
@@ -47,7 +47,7 @@ export function page({ replica, booked, latest, query }: View) {
 </style>
 <header><h1>Book a seat</h1><span>Served by ${replica} · <a href="/admin/locks">Console</a></span></header>
 <main>
-  <p role="status">${result ? `Seat ${query.seat} ${result}` : 'Give your name, and choose a seat.'}</p>
+  <p role="status">${result ? `Seat ${query.seat} ${result}` : 'Enter your name and choose a seat.'}</p>
   <form method="post">
     <!-- Otherwise the Enter key would book the first seat. -->
     <button disabled hidden></button>

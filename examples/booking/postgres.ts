@@ -1,24 +1,23 @@
-// For a trial without DATABASE_URL: a server from the installed PostgreSQL, which ends with this process.
+// Starts a temporary server from your PostgreSQL installation when DATABASE_URL isn't set. The
+// server stops when this process exits.
 import { execFileSync } from 'node:child_process';
 import { chownSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 
 const DEBIAN = '/usr/lib/postgresql';
-const MISSING = `This application needs PostgreSQL 15 or newer. Either name a database:
+const MISSING = `This application needs PostgreSQL 15 or newer. Either point it to a database:
   DATABASE_URL=postgres://user:password@host/database npm start
-or install PostgreSQL, so that initdb is on the PATH, and npm start makes a temporary one.`;
+or install PostgreSQL with initdb on your PATH, and npm start will create a temporary database.`;
 
-/** Returns the URL of the database. */
+/** Starts the server and returns its connection URL. */
 export function startTemporaryPostgres(): string {
   const programs = findPrograms();
   const data = mkdtempSync(join(tmpdir(), 'booking-'));
-  console.log(
-    `PostgreSQL: DATABASE_URL is not set, so a temporary server starts from ${programs}.`,
-  );
-  console.log(`Its data is in ${data}, and is deleted at the end.`);
+  console.log(`PostgreSQL: DATABASE_URL isn't set. Starting a temporary server from ${programs}.`);
+  console.log(`Its data is in ${data} and will be deleted on exit.`);
 
-  // PostgreSQL refuses to run as root.
+  // PostgreSQL won't run as root.
   const id = (flag: string) => Number(execFileSync('id', [flag, 'postgres']));
   const user = process.getuid?.() === 0 ? { uid: id('-u'), gid: id('-g') } : undefined;
   if (user) chownSync(data, user.uid, user.gid);

@@ -1,4 +1,5 @@
-// The tables, for Drizzle and as SQL. A larger application would generate the SQL with drizzle-kit.
+// Defines the tables, both for Drizzle and in SQL. A larger application would generate the SQL with
+// drizzle-kit.
 import { integer, pgTable, text, timestamp } from 'drizzle-orm/pg-core';
 
 export const SEATS = [...'ABCD'].flatMap((row) => [...'12345678'].map((number) => row + number));

@@ -1,4 +1,5 @@
-// One replica: the booking page, the nightly report and the console. Replicas share only the database.
+// Each replica serves the booking page and the console, and can run the nightly report. The
+// replicas share nothing but the database.
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { desc, eq } from 'drizzle-orm';
@@ -13,7 +14,7 @@ import { page } from './page.ts';
 import { bookings, reports, SEATS } from './schema.ts';
 
 const { DATABASE_URL, ADMIN_PASSWORD, PORT = 3001, REPLICA = 'replica-1' } = process.env;
-if (!ADMIN_PASSWORD) throw new Error('set ADMIN_PASSWORD, or use npm start');
+if (!ADMIN_PASSWORD) throw new Error('Set ADMIN_PASSWORD, or run npm start to generate one.');
 
 const pool = new pg.Pool({ connectionString: DATABASE_URL });
 pool.on('error', console.error);
@@ -27,7 +28,7 @@ const book = (seat: string, customer: string) =>
     return 'booked';
   });
 
-// All replicas have this schedule, and each night one report is written.
+// Every replica registers this schedule, but only one report is written each night.
 const nightly = holdfast.schedule('nightly-report', '0 2 * * *', async (tx, run) => {
   const booked = await tx.$count(bookings);
   await tx.insert(reports).values({ at: run.scheduledAt, booked, replica: REPLICA });
@@ -45,7 +46,7 @@ app.post('/seats/:seat', async (c) => {
   const seat = c.req.param('seat');
   const { customer } = await c.req.parseBody();
   if (!SEATS.includes(seat)) return c.notFound();
-  if (typeof customer !== 'string' || !customer) return c.text('Please give a name.', 400);
+  if (typeof customer !== 'string' || !customer) return c.text('Please enter a name.', 400);
   const result = await book(seat, customer).catch((error) => {
     if (!HoldfastError.is(error)) throw error;
     console.log(`${REPLICA} could not book ${seat}: ${error.message}`);
@@ -72,7 +73,7 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `holdfast`, so they get ten seconds to finish.
+  // In-flight requests still need `holdfast`, so give them ten seconds to finish first.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await holdfast.close({ drain: '10s' });
   await pool.end();

@@ -1,4 +1,4 @@
-// The elected instance of a bot answers each line of inbox.txt.
+// A bot that replies to each line of inbox.txt. Only the elected leader replies.
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import Database from 'better-sqlite3';
@@ -6,7 +6,8 @@ import { connect, HoldfastError } from 'holdfast';
 import { createHoldfast } from 'holdfast/sqlite';
 
 await using locks = await connect('./locks', { ttl: '3s' });
-// A record must last as long as its message, and this inbox is never emptied.
+// This inbox is never emptied, so keep the record of each reply indefinitely. Otherwise, the bot
+// could reply to old messages again.
 await using holdfast = await createHoldfast(() => new Database('bot.db'), {
   locks,
   retention: '36500d',
@@ -29,7 +30,7 @@ await locks.election('bot').lead(async ({ signal }) => {
   }
 });
 
-/** Stands for the calls to a language model and a chat service. */
+/** Stands in for calls to a language model and a chat service. */
 async function answer(message: string): Promise<void> {
   console.log(`thinks about "${message}"`);
   await sleep(2_000);

@@ -1,4 +1,4 @@
-// Adds a host to a list. It uses an ordinary etcd client, and does not know that the server is Holdfast.
+// Adds a host to a list, using an ordinary etcd client that doesn't know it's talking to Holdfast.
 import { Etcd3 } from 'etcd3';
 
 const host = process.argv[2] ?? 'web-1';

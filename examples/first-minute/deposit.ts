@@ -1,4 +1,4 @@
-// Adds an amount to a balance in a file. Any number of these programs may run at once.
+// Adds an amount to a balance that's stored in a file. It's safe to run many copies at once.
 import { connect, HoldfastError } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
 
@@ -18,8 +18,8 @@ try {
   await deposit();
 } catch (error) {
   if (!HoldfastError.is(error, 'stale-token')) throw error;
-  // The only write was refused, so it is safe to begin again.
-  console.log(`is refused: ${error.message}`);
+  // The guard rejected our only write, so it's safe to start over.
+  console.log(`is rejected: ${error.message}`);
   await deposit();
 } finally {
   await account.close();

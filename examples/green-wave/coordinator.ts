@@ -1,4 +1,5 @@
-// A candidate for the coordinator, which sends green along the road. The arguments are the ports of the lights.
+// Campaigns to be the coordinator, which turns the lights green one after another along the road.
+// Pass the lights' ports as arguments.
 import { createConnection } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Leadership } from 'holdfast';

@@ -1,11 +1,12 @@
-// One crossing. It obeys the newest coordinator, and turns red whenever the coordinator changes.
+// The light at one intersection. It obeys the newest coordinator, and turns red whenever the
+// coordinator changes.
 import { Duplex } from 'node:stream';
 import { guardStream } from 'holdfast/guard/stream';
 
 const port = Number(process.argv[2] ?? 4001);
 const green = new Set<string>();
 
-// Stands for the relays of the lamps. Commands: `red`, `green main`, `green side`.
+// Stands in for the lamp relays. It accepts `red`, `green main`, and `green side`.
 const lamps = new Duplex({
   read() {},
   write(commands, _encoding, done) {

@@ -1,4 +1,4 @@
-// Stands for a payment provider that charges once for each idempotency key.
+// Stands in for a payment provider that charges once per idempotency key.
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';

@@ -1,4 +1,5 @@
-// A client may repeat its POST at any replica. Requests with one Idempotency-Key pay once, and get the same answer.
+// Clients can retry a POST against any replica. Requests with the same Idempotency-Key are charged
+// once and get the same response.
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { HoldfastError } from 'holdfast';
@@ -18,11 +19,12 @@ await holdfast.withLock('schema', (tx) =>
 async function charge(cents: number, key: string, signal: AbortSignal): Promise<string> {
   const headers = { 'idempotency-key': key };
   const answer = await fetch(PROVIDER_URL, { method: 'POST', headers, body: `${cents}`, signal });
-  if (!answer.ok) throw new Error(`the provider has answered ${answer.status}`);
+  if (!answer.ok) throw new Error(`The provider responded with ${answer.status}.`);
   return await answer.text();
 }
 
-// As a job, the payment is stored even if this process dies and the client never returns.
+// Using a job ensures that the payment is saved even if this process crashes and the client never
+// retries.
 const payments = holdfast.defineJob('payment', (cents: number, job) =>
   job.effect(
     `payment/${job.id}`,
@@ -39,7 +41,7 @@ const payments = holdfast.defineJob('payment', (cents: number, job) =>
 );
 
 const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
-  const user = 'ada'; // from your login, so that users cannot see each other's payments
+  const user = 'ada'; // use the logged-in user, so users can't see each other's payments
   const key = c.req.header('idempotency-key') ?? '';
   if (!/^[\w-]{1,100}$/.test(key)) return c.text('Please send an Idempotency-Key.', 400);
   try {
@@ -51,8 +53,8 @@ const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
   } catch (error) {
     if (!HoldfastError.is(error)) throw error;
     if (error.code === 'idempotency-conflict')
-      return c.text('This key belongs to another request.', 422);
-    return c.text('The payment is not confirmed. Ask again with the same key.', 503);
+      return c.text('This key was already used for a different request.', 422);
+    return c.text("The payment hasn't been confirmed. Retry with the same key.", 503);
   }
 });
 
@@ -61,7 +63,7 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `holdfast`, so they get ten seconds to finish.
+  // In-flight requests still need `holdfast`, so give them ten seconds to finish first.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await holdfast.close({ drain: '15s' });
   await pool.end();

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Gives each customer a tenant, and turns logins on. The passwords stay in this folder.
+# Creates a tenant for each customer and enables authentication. The passwords are saved in this
+# folder.
 set -eu
 umask 077
 

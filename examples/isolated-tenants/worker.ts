@@ -1,4 +1,4 @@
-// The worker of one customer. All customers use the same name for their lock.
+// One customer's worker. Every customer uses the same lock name, but in a separate tenant.
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'holdfast';

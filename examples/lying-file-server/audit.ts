@@ -1,4 +1,5 @@
-// Reads all orders. It trusts neither the file server nor the sequencer of the metadata, and needs no key.
+// Reads and verifies every order, without trusting the file server or the metadata sequencer. It
+// doesn't need a private key.
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
@@ -7,7 +8,7 @@ const { SEQUENCER_URL = 'http://127.0.0.1:8430' } = process.env;
 
 console.log(`believes ${await readCertified()}`);
 
-/** Throws if an order is changed, outdated or missing. Files that were never certified do not count. */
+/** Throws if an order is altered, outdated, or missing. Ignores files that were never certified. */
 async function readCertified(): Promise<string[]> {
   const witnesses = await openWitnesses('trial/witnesses.policy');
   await using metadata = await guardMetadata(SEQUENCER_URL, { witnesses });

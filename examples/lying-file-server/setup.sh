@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes four witnesses for a trial, and a log for the metadata of the orders.
+# Creates four witnesses for local testing, and a log for the orders' metadata.
 set -e
 holdfast witness trial trial "$@"
 cd trial

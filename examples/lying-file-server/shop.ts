@@ -13,7 +13,8 @@ await using metadata = await guardMetadata(SEQUENCER_URL, { locks, witnesses });
 
 await mkdir('orders', { recursive: true });
 await metadata.withLock(`orders/${id}`, async (files, { token }) => {
-  // A file is named after its content, so a late or interrupted upload cannot replace a certified order.
+  // Name the file after its hash, so a stale or interrupted upload can't overwrite a certified
+  // order.
   const file = `orders/${createHash('sha256').update(state).digest('hex')}`;
   const upload = `${file}.${id}.${token}`;
   await writeFile(upload, state, { flush: true });

@@ -1,4 +1,5 @@
-// A locking provider for Medusa. The database refuses the writes of a job under `execute` that has lost its lock.
+// A locking provider for Medusa. If an `execute` callback loses its lock, the database rejects its
+// writes.
 import type { Knex } from '@medusajs/framework/mikro-orm/knex';
 import type { ILockingProvider, LoaderOptions } from '@medusajs/framework/types';
 import { ModuleProvider, Modules } from '@medusajs/framework/utils';
@@ -37,7 +38,7 @@ class HoldfastLocking implements ILockingProvider {
 
   async release(keys: Keys, { ownerId }: Args = {}) {
     const releaseAs = (owner: string) => holdfast.locks.ownedLocks.release(keys, { owner });
-    // Medusa lets any owner release a lock that has none.
+    // In Medusa, anyone can release a lock that was acquired without an owner.
     return (await releaseAs(ownerId ?? '*')) || (Boolean(ownerId) && releaseAs('*'));
   }
 

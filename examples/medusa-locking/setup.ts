@@ -1,4 +1,4 @@
-// Creates Medusa's tables, and puts one lamp into stock.
+// Creates Medusa's tables and adds one lamp to the inventory.
 import { close, inventory, medusa } from './shop.ts';
 
 await medusa.runMigrations();

@@ -1,4 +1,4 @@
-// Loads Medusa's modules for locking and inventory on one pool, as Medusa's server does.
+// Loads Medusa's locking and inventory modules with a shared pool, just as Medusa's server does.
 import { fileURLToPath } from 'node:url';
 import { MedusaApp } from '@medusajs/framework/modules-sdk';
 import type { IInventoryService, ILockingModule } from '@medusajs/framework/types';

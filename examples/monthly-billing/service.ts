@@ -1,4 +1,4 @@
-// Each replica of the service runs this. On the first of the month, a run starts one job for each customer.
+// Every replica runs this file. On the first of the month, it enqueues one job per customer.
 import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
 
@@ -15,7 +15,7 @@ await holdfast.withLock('schema', (tx) =>
 async function pay(customer: string, key: string, signal: AbortSignal): Promise<string> {
   const headers = { 'idempotency-key': key };
   const answer = await fetch(PROVIDER_URL, { method: 'POST', headers, body: customer, signal });
-  if (!answer.ok) throw new Error(`the provider has answered ${answer.status}`);
+  if (!answer.ok) throw new Error(`The provider responded with ${answer.status}.`);
   return await answer.text();
 }
 
@@ -35,10 +35,10 @@ const invoices = holdfast.defineJob('invoice', (due: { month: string; customer: 
 
 holdfast.schedule('billing', '0 2 1 * *', async (tx, run) => {
   const month = run.scheduledAt.toISOString().slice(0, 7);
-  // Finished ids are forgotten after 30 days, and a month can be longer. The bills stay.
+  // Completed jobs are pruned after 30 days, but a month can be longer, so check the bills too.
   const { rows } = await tx.query('select customer from bills where month = $1', [month]);
   const unbilled = CUSTOMERS.filter((name) => !rows.some((row) => row.customer === name));
-  // The id names the month and not the run, so a second run in this month starts no second job.
+  // The ID is based on the month, so a second run in the same month doesn't enqueue duplicates.
   await invoices.enqueueMany(
     unbilled.map((customer) => ({ id: `${month}/${customer}`, payload: { month, customer } })),
     { tx },

@@ -1,4 +1,4 @@
-// Gives a network block device (NBD) to the host with the newest token.
+// Connects a network block device (NBD) to the host with the newest fencing token.
 import { once } from 'node:events';
 import { createConnection, type Socket } from 'node:net';
 import { Duplex } from 'node:stream';
@@ -6,7 +6,8 @@ import { guardStream } from 'holdfast/guard/stream';
 
 const { NBD_PORT = 10809, PORT = 10810 } = process.env;
 
-// NBD begins with a handshake, so each holder needs a fresh connection. The guard's preamble says when.
+// NBD starts with a handshake, so each holder needs a fresh connection. The guard writes this
+// preamble when the holder changes, which is our cue to reconnect.
 const NEXT_HOLDER = Buffer.from('next holder');
 let connection: Socket | undefined;
 
@@ -18,11 +19,12 @@ const disk = new Duplex({
     else done();
   },
 });
-// The guard cannot use a failed device again, so let a supervisor restart it.
+// The guard can't recover from a device failure, so exit and let a supervisor restart the process.
 disk.on('error', console.error).once('close', () => process.exit(1));
 
 async function reconnect(): Promise<void> {
-  // A server with one thread closes only when it has finished the requests of the former holder.
+  // A single-threaded server only closes the connection after it has finished the previous holder's
+  // requests.
   if (connection && !connection.closed) await once(connection.end(), 'close');
   connection = createConnection(Number(NBD_PORT), '127.0.0.1');
   connection.on('data', (bytes) => disk.push(bytes) || connection?.pause());

@@ -1,4 +1,4 @@
-// Takes the lock of the disk, and offers the disk to QEMU on a local port. The arguments go to qemu-io.
+// Locks the disk and exposes it to QEMU on a local port. Arguments are passed on to qemu-io.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
@@ -12,7 +12,7 @@ await using grant = await locks.acquire('disk');
 const disk = await attach();
 console.log(`has the disk with token ${grant.token}`);
 
-// QEMU itself reports a broken connection, as an I/O error.
+// We can ignore connection errors here, because QEMU reports them as I/O errors.
 const local = createServer((qemu) => pipeline(qemu, disk, qemu, () => {}));
 await once(local.listen(0, '127.0.0.1'), 'listening');
 const url = `nbd://127.0.0.1:${(local.address() as AddressInfo).port}`;
@@ -22,7 +22,9 @@ const qemu = spawn('qemu-io', ['-f', 'raw', ...process.argv.slice(2), url], { st
 local.close();
 disk.destroy();
 
-/** Shows the grant to the guard. Everything after the first line of its answer is NBD. */
+/**
+ * Sends our grant to the guard. The guard responds with one status line, followed by NBD traffic.
+ */
 async function attach(): Promise<Socket> {
   const socket = createConnection(Number(PORT), '127.0.0.1');
   socket.write(`holdfast ${grant}\n`);

@@ -1,4 +1,4 @@
-// Sells seats from the share of one machine, without a connection. Run one at a time on each machine.
+// Sells seats from one machine's share while offline. Only run one copy at a time on each machine.
 import { appendFileSync, readFileSync } from 'node:fs';
 import { Share } from 'holdfast/offline';
 

@@ -1,4 +1,5 @@
-// Kernel modules and SSH keys that each machine changes offline. They merge in any order.
+// Lets each machine edit its kernel modules and SSH keys offline. You can merge the changes in any
+// order.
 import { readFileSync } from 'node:fs';
 import { connect } from 'holdfast';
 import { guardFiles } from 'holdfast/guard/file';
@@ -6,7 +7,7 @@ import { GrowOnlySet, ObservedRemoveSet } from 'holdfast/offline';
 
 const [machine = 'berlin', command, value = ''] = process.argv.slice(2);
 
-// This lock needs no network: it only orders the commands of one machine.
+// This lock works offline, because it only serializes the commands on this machine.
 await using locks = await connect(`./${machine}-locks`);
 await using disk = await guardFiles(`./${machine}`, { locks, lock: 'settings' });
 
@@ -21,7 +22,7 @@ await disk.withLock('settings', async (files) => {
   else if (command === 'add-key') own.keys.add(value);
   else if (command === 'remove-key') own.keys.remove(value);
   else if (command === 'merge') merge(load(value));
-  else if (command) throw new Error('expected add-module, add-key, remove-key or merge');
+  else if (command) throw new Error('Expected add-module, add-key, remove-key, or merge.');
 
   await files.write('settings.json', JSON.stringify([String(own.modules), String(own.keys)]));
   console.log(`has the modules [${[...own.modules]}] and the keys [${[...own.keys]}]`);

@@ -1,4 +1,5 @@
-// Stands between the caches of one region and the origin. It keeps out pages that are older than the newest purge.
+// Sits between one region's caches and the origin, and keeps out pages that are older than the
+// latest purge.
 import { createServer } from 'node:http';
 import { guardCache, varnishCache } from 'holdfast/guard/cache';
 

@@ -10,7 +10,7 @@ const text = process.argv[2] ?? 'first edition';
 await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 await using pages = await guardFiles('./pages', { locks, lock: 'pages/{name}' });
 await using outbox = await openPurgeOutbox('./outbox', regions);
-// A region that was cut off gets the purges that it has missed.
+// Resend any purges that a region missed while it was unreachable.
 await outbox.retry();
 
 const change = await pages.withLock('pages/news', async (files, grant) => {

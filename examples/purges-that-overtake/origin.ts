@@ -1,4 +1,4 @@
-// Serves a page with the token under which it was written.
+// Serves a page along with the fencing token that it was written with.
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 

@@ -1,4 +1,5 @@
-// A POST starts an import, and a page shows its progress. Any replica finishes it.
+// A POST request enqueues an import, and a status page shows its progress. Any replica can finish
+// the import.
 
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -18,7 +19,7 @@ await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists products (name text)'),
 );
 
-/** Stands for a request to your source. */
+/** Stands in for a request to your data source. */
 async function download(file: string, page: number, signal: AbortSignal): Promise<string> {
   if (page === Number(process.env.BROKEN_PAGE)) throw new Error(`page ${page} has a bad line`);
   return await sleep(300, `product ${page} of ${file}`, { signal });
@@ -46,14 +47,14 @@ app.get('/', (c) => c.html('<form method="post" action="/imports"><button>Import
 
 app.post('/imports', async (c) => {
   const id = randomUUID();
-  await imports.enqueue({ file: 'catalogue.csv' }, { id });
+  await imports.enqueue({ file: 'catalog.csv' }, { id });
   return c.redirect(`/imports/${id}`, 303);
 });
 
 app.get('/imports/:id', async (c) => {
   const found = await imports.get(c.req.param('id'));
   if (!found) return c.notFound();
-  if (found.state !== 'completed') c.header('refresh', '1'); // the browser asks again after a second
+  if (found.state !== 'completed') c.header('refresh', '1'); // reload the page every second
   return c.text(`${found.state}: ${found.checkpoint ?? 0} of ${PAGES} pages`);
 });
 
@@ -62,7 +63,7 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  // Running requests still need `holdfast`, so they get ten seconds to finish.
+  // In-flight requests still need `holdfast`, so give them ten seconds to finish first.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await holdfast.close({ drain: '15s' });
   await pool.end();

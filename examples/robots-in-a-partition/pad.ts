@@ -1,10 +1,11 @@
-// The charging pad obeys only the robot with the newest token. It needs no connection to the cluster.
+// The charging pad only obeys the robot with the newest fencing token. It doesn't need a connection
+// to the etcd cluster.
 import { Duplex } from 'node:stream';
 import { guardStream } from 'holdfast/guard/stream';
 
 const { PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
 
-// Stands for the serial line to the coil.
+// Stands in for the serial line to the charging coil.
 const coil = new Duplex({
   read() {},
   write: (command, _encoding, done) => process.stdout.write(command, done),

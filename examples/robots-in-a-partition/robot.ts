@@ -1,4 +1,4 @@
-// Waits for the pad, and charges until the program is ended or the pad hangs up.
+// Waits for the pad, and then charges until you stop the program or the pad disconnects.
 import { createConnection } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { connect } from 'holdfast';
@@ -15,7 +15,7 @@ console.log(`has the pad with token ${grant.token}`);
 const pad = createConnection(Number(PAD_PORT), PAD_HOST);
 pad.write(`holdfast ${grant}\n`);
 
-// Stands for the firmware of the charger, which knows nothing of locks.
+// Stands in for the charger's firmware, which doesn't know about locks.
 const charger = setInterval(() => pad.write(`power for ${name}\n`), 500);
 const answers = await text(pad).finally(() => clearInterval(charger));
 console.log(`stops: ${answers.trim().split('\n').at(-1)}`);

@@ -1,4 +1,4 @@
-// Changes the databases of two services to cents, or back to euros. Both must use the same unit.
+// Migrates two services' databases to cents, or back to euros. Both must use the same unit.
 import { connect } from 'holdfast';
 import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';
@@ -9,7 +9,8 @@ const STEPS = {
 };
 const unit = process.argv[2] === 'euros' ? 'euros' : 'cents';
 const { ORDERS_URL, BILLING_URL } = process.env;
-if (!ORDERS_URL || !BILLING_URL) throw new Error('set ORDERS_URL and BILLING_URL to two databases');
+if (!ORDERS_URL || !BILLING_URL)
+  throw new Error('Set ORDERS_URL and BILLING_URL to two databases.');
 
 await using locks = await connect(ORDERS_URL, { ttl: '3s' });
 const services = { orders: await open(ORDERS_URL), billing: await open(BILLING_URL) };
@@ -24,7 +25,7 @@ await locks.election('migration').run(
       console.log(`${service} counts in ${unit}`);
     }
   },
-  // Shuts earlier leaders out of all databases before the first step.
+  // Fence off earlier leaders in every database before running the first step.
   { guards: Object.values(services) },
 );
 

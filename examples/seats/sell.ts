@@ -1,4 +1,4 @@
-// Sells a seat. Each seat has its own lock, so sales of other seats do not wait.
+// Sells a seat. Each seat has its own lock, so sales of different seats don't block each other.
 import { connect } from 'holdfast';
 import { createHoldfast } from 'holdfast/postgres';
 import pg from 'pg';

@@ -1,4 +1,4 @@
-// Stands for a strict OAuth provider that replaces the refresh token at each use.
+// Stands in for a strict OAuth provider that rotates the refresh token every time it's used.
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -8,7 +8,7 @@ let valid: string | undefined = 'first-login';
 
 createServer(async (request, response) => {
   const shown = await text(request);
-  // An old token may be stolen, so it ends the login.
+  // A reused token may have been stolen, so revoke the login.
   valid = shown === valid ? randomUUID() : undefined;
   response.writeHead(valid ? 200 : 401).end(valid);
 }).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));

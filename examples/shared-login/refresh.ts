@@ -15,15 +15,15 @@ const [{ version, token }] = (await pool.query('select version, token from login
 
 class TooManyRequests extends Error {}
 
-// All processes that have read this version share one call.
+// Processes that read the same version use the same effect ID, so they share one call.
 await holdfast.effect(
   `refresh/${version}`,
   async () => {
-    // The request gets no signal, because even a late answer has the only valid token.
+    // Don't pass an abort signal. Even if the response is late, it has the only valid token.
     const answer = await fetch(PROVIDER_URL, { method: 'POST', body: token });
     const next = await answer.text();
     if (answer.status === 429) throw new TooManyRequests();
-    if (!answer.ok) throw new Error('the provider has ended the login');
+    if (!answer.ok) throw new Error('The provider revoked the login.');
     return next;
   },
   {
@@ -34,7 +34,7 @@ await holdfast.effect(
         version,
       ]);
     },
-    // After these errors, the provider has not used the token, so the next process may try again.
+    // These errors mean that the provider didn't consume the token, so it's safe to retry.
     hadNoEffect: (error) =>
       error instanceof TooManyRequests ||
       ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),

@@ -1,4 +1,4 @@
-// Holds the only connection to the printer, and lets the newest holder of its lock print.
+// Holds the only connection to the printer, and only lets the newest lock holder print.
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
 import { guardStream } from 'holdfast/guard/stream';
@@ -7,10 +7,11 @@ const { PRINTER_HOST = '127.0.0.1', PRINTER_PORT = 9100, PORT = 9101 } = process
 
 const printer = createConnection(Number(PRINTER_PORT), PRINTER_HOST);
 await once(printer, 'connect');
-// The guard cannot reconnect, so let a supervisor start it again.
+// The guard can't reconnect, so exit and let a supervisor restart the process.
 printer.once('close', () => process.exit(1));
 
-// With the delimiter, a line feed, half a line of an interrupted job is never printed.
+// The delimiter (10 is a line feed) makes the guard forward whole lines, so an interrupted job
+// never prints half a line.
 const { server } = await guardStream(printer, {
   marks: './marks',
   resource: 'printer',

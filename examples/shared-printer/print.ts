@@ -13,7 +13,7 @@ const printer = createConnection(Number(PORT), '127.0.0.1');
 printer.write(`holdfast ${grant}\n`);
 process.stdin.pipe(printer);
 
-// The last line of the guard says whether the printer has the whole job.
+// The guard's last line tells us whether the whole job reached the printer.
 const verdict = (await text(printer)).trim().split('\n').at(-1);
 if (!verdict?.startsWith('done')) throw new Error(verdict);
 console.log('has printed its job');

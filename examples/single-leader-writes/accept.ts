@@ -3,7 +3,7 @@ import { connect } from 'holdfast';
 import { guardObjects } from 'holdfast/guard/object';
 
 const { env } = process;
-if (!env.BUCKET_URL) throw new Error('set BUCKET_URL to the address of a bucket');
+if (!env.BUCKET_URL) throw new Error('Set BUCKET_URL to the address of a bucket.');
 const store = {
   url: env.BUCKET_URL,
   region: env.AWS_REGION,

@@ -1,4 +1,4 @@
-// Adds an item to the list. Each request carries the token, also the one that reads.
+// Adds an item to the list. Every request carries the fencing token, including the read.
 import { connect } from 'holdfast';
 import { guardedService } from 'holdfast/guard/http';
 
@@ -11,8 +11,8 @@ const storage = await guardedService(STORAGE_URL, { locks });
 await storage.withLock('list', async (fetch, { token }) => {
   console.log(`has token ${token}`);
   const list = await fetch('/list');
-  if (!list.ok) throw new Error(`the storage answered ${list.status}`);
+  if (!list.ok) throw new Error(`The storage responded with ${list.status}.`);
   const saved = await fetch('/list', { method: 'PUT', body: `${await list.text()}${item}\n` });
-  if (!saved.ok) throw new Error(`the storage answered ${saved.status}`);
+  if (!saved.ok) throw new Error(`The storage responded with ${saved.status}.`);
 });
 console.log(`has added ${item}`);

@@ -1,4 +1,5 @@
-// Stores a shopping list. It knows no lock service: it only remembers the highest token that it has seen.
+// Stores a shopping list. This service never contacts the lock backend. It just remembers the
+// highest fencing token that it has seen.
 import { appendFile, open, readFile, rename, writeFile } from 'node:fs/promises';
 import { serve } from '@hono/node-server';
 import { guardHttp } from 'holdfast/guard/http';
@@ -12,7 +13,7 @@ const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
   const body = await c.req.text();
   const work = async () => {
     if (c.req.method === 'PUT') {
-      // A crash in the middle must not empty the list.
+      // Write to a temporary file and rename it, so a crash can't leave the list empty.
       const next = `list.${crypto.randomUUID()}`;
       await writeFile(next, body, { flush: true });
       await rename(next, 'list.txt');

@@ -1,4 +1,4 @@
-// Scans a ticket, and opens only when the office has recorded its use.
+// Scans a ticket, and only opens the gate once the office has marked the ticket as used.
 import { connect, HoldfastError } from 'holdfast';
 import { guardedService } from 'holdfast/guard/http';
 
@@ -13,8 +13,9 @@ const isAccepted = await office.withLock(ticket, async (fetch) => {
   const use = () => fetch(ticket, { method: 'PUT' });
   const answer = await use().catch((error) => {
     if (!HoldfastError.is(error, 'unavailable')) throw error;
-    // If the office still accepts this token, no other gate has seen the ticket in between.
-    console.log('got no answer, and asks again');
+    // Retrying is safe. If the office still accepts our token, no other gate has checked this
+    // ticket in the meantime.
+    console.log('gets no response, and retries');
     return use();
   });
   return answer.ok;

@@ -1,4 +1,5 @@
-// Records which tickets are used. It refuses a gate once a later gate has asked about the same ticket.
+// Records which tickets have been used. It rejects a gate's requests once a gate with a newer
+// fencing token has checked the same ticket.
 import { existsSync } from 'node:fs';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { serve } from '@hono/node-server';

@@ -1,4 +1,4 @@
-// A player strikes the dragon of a zone. The first one to do so gets the only sword.
+// The first player to strike the zone's dragon gets the only sword.
 import { connect } from 'holdfast';
 import { guardRedis } from 'holdfast/guard/redis';
 import { Redis } from 'ioredis';

@@ -1,4 +1,4 @@
-// Gives each user name to one account, on whichever server people sign up.
+// Assigns each username to one account, no matter which server handles the sign-up.
 import { serve } from '@hono/node-server';
 import { connect, HoldfastError } from 'holdfast';
 import { Hono } from 'hono';
@@ -13,7 +13,7 @@ const app = new Hono().put('/accounts/:account/name/:name{[a-z]+}', async (c) =>
     return c.text('is yours');
   } catch (error) {
     if (HoldfastError.is(error, 'already-exists')) return c.text('is taken', 409);
-    // The claim may have arrived. The same account can safely ask again.
+    // The request may have reached the backend, but it's safe for the same account to retry.
     if (HoldfastError.is(error, 'unavailable')) return c.text('has to wait', 503);
     throw error;
   }

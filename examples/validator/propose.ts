@@ -1,4 +1,5 @@
-// Has the next block signed. Its grant counts only if three of the four witnesses have certified it.
+// Asks the signer to sign the next block. The signer only accepts a lock that three of the four
+// witnesses have certified.
 
 import { openWitnesses } from '@holdfast/byzantine';
 import { connect } from 'holdfast';
@@ -14,6 +15,6 @@ const signer = await guardedService(SIGNER_URL, { locks, witnesses });
 await signer.withLock('validator', async (fetch, { token }) => {
   const height = Number(await (await fetch('/last')).json()) + 1;
   const answer = await fetch(`/blocks/${height}/${hash}`, { method: 'PUT' });
-  if (!answer.ok) throw new Error(`the signer answered ${answer.status}`);
+  if (!answer.ok) throw new Error(`The signer responded with ${answer.status}.`);
   console.log(`has block ${hash} signed at height ${height}, with token ${token}`);
 });

@@ -1,4 +1,5 @@
-// Signs blocks and keeps a journal of them. Like a general key service, it does not check heights.
+// Signs blocks and records them in a journal. Like a general-purpose key service, it doesn't check
+// block heights.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { appendFile, readFile } from 'node:fs/promises';
 import { openWitnesses } from '@holdfast/byzantine';
@@ -10,7 +11,7 @@ const port = Number(process.env.PORT ?? 8080);
 const origin = `http://127.0.0.1:${port}`;
 const witnesses = await openWitnesses('trial/witnesses.policy');
 const guard = await guardHttp('./marks', { witnesses, origin });
-// Stands for the key of the validator.
+// Stands in for the validator's signing key.
 const { privateKey } = generateKeyPairSync('ed25519');
 await appendFile('journal', '');
 

@@ -1,4 +1,4 @@
-// The configuration of a small shop. Only `schedulerStrategy` differs from a usual one.
+// Configures a small shop. `schedulerStrategy` is the only setting that's specific to Holdfast.
 import {
   DefaultJobQueuePlugin,
   DefaultLogger,

@@ -1,4 +1,5 @@
-// A scheduler strategy for Vendure. Each task runs on one worker, and the database refuses a worker that was replaced.
+// A scheduler strategy for Vendure. Each task runs on one worker, and the database rejects writes
+// from a worker that has been replaced.
 import type { Injector, ScheduledTask, SchedulerStrategy } from '@vendure/core';
 import { ConfigService, Logger, ProcessContext, TransactionalConnection } from '@vendure/core';
 import { CronTime } from 'cron-time-generator';
@@ -30,7 +31,7 @@ export class HoldfastScheduler implements SchedulerStrategy {
           Logger.error(`Scheduled task "${task.id}" failed: ${error}`);
           throw error;
         });
-    // Vendure's tasks do not expect that an interrupted run is repeated.
+    // Use `atMostOnce`, because Vendure's tasks aren't written to be retried after an interruption.
     this.holdfast.defineJob(task.id, run, {
       cron,
       timeout: timeout,
@@ -39,12 +40,13 @@ export class HoldfastScheduler implements SchedulerStrategy {
     });
   }
 
-  // Holdfast keeps the time, so Vendure's own timer has nothing to do.
+  // Holdfast decides when tasks run, so Vendure's own timer has nothing to do.
   executeTask = () => () => {};
 
   async triggerTask({ id }: ScheduledTask) {
     const { last } = (await this.holdfast.schedules.list()).find(({ name }) => name === id) ?? {};
-    // With `atMostOnce`, running a failed task again takes a confirmation, which is what the dashboard's button means.
+    // Retrying a failed `atMostOnce` job requires confirmation. Clicking the dashboard's button
+    // counts as confirming, so pass `force`.
     if (last?.state === 'failed') await this.holdfast.jobs.retry(id, last.id, { force: true });
     else await this.holdfast.schedules.trigger(id, { extra: true });
   }

@@ -1,4 +1,4 @@
-// Two ordinary tasks, which know nothing of Holdfast. Each checks first, and then writes.
+// Two ordinary tasks that don't know about Holdfast. Each checks for a row before creating it.
 import {
   ConfigService,
   Job,

@@ -1,4 +1,4 @@
-// A worker of the shop. Start several.
+// Runs a Vendure worker. You can start as many as you like.
 import { bootstrapWorker } from '@vendure/core';
 import { config } from './config.ts';
 

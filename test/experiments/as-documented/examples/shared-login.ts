@@ -22,7 +22,7 @@ export const story = defineStory({
     await web.ended();
     const next = await app.start('mailer', 'refresh.ts').ended();
     return {
-      'logged out': next.includes('ended the login'),
+      'logged out': next.includes('revoked the login'),
       'the next refresh works': next.includes('has refreshed'),
       'calls in doubt': Number(/in doubt|nobody knows/.test(meanwhile)),
     };
