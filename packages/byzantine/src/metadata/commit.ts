@@ -158,9 +158,9 @@ export function checkPaths(
   );
 }
 
-/** Errors: `stale-token`. */
+/** Throws `stale-token` if another holder has written with the same token or a newer one. */
 export function checkMark(trie: Trie, writer: Writer): void {
-  const { lock, token } = writer;
+  const { token } = writer;
   const { token: mark, key } = readMark(trie, writer);
   if (token > mark || (token === mark && key === writer.key)) return;
   throw new HoldfastError(
