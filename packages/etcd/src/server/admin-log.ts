@@ -128,9 +128,9 @@ export class AdminLog {
   #begin(act: string, subject: string, call: Call): (error?: unknown) => void {
     const log = this.about(call);
     return (error) => {
-      if (error === undefined) return log('info', 'administrative act', { act, subject });
+      if (error === undefined) return log('info', 'admin action', { act, subject });
       const { outcome, message: reason } = HoldfastError.from(error);
-      log('warn', 'administrative act failed', { act, subject, outcome, reason });
+      log('warn', 'admin action failed', { act, subject, outcome, reason });
     };
   }
 }

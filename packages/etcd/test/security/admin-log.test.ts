@@ -37,7 +37,7 @@ test('each act of an operator has a line with the user, and reads have none', as
   for await (const _ of snapshot.responses());
   await root.unary(AuthService.UserChangePassword, { name: 'root', password: 'new' });
   const by = { user: 'root', address: '127.0.0.1' };
-  expect(lines('administrative act')).toEqual([
+  expect(lines('admin action')).toEqual([
     { act: 'UserDelete', subject: 'ann', ...by },
     { act: 'Alarm', subject: 'DEACTIVATE NOSPACE', ...by },
     { act: 'RotateSigningKeys', subject: 'discard', ...by },
@@ -74,7 +74,7 @@ test('no line has a password or a token, even a password that was entered as a n
   for (const name of ['secret-3', 'tim']) {
     await refusedCall(fixture.client(), AuthService.Authenticate, { name, password: 'secret-4' });
   }
-  expect(lines('login refused').map(({ subject }) => subject)).toEqual([undefined, 'tim']);
+  expect(lines('login rejected').map(({ subject }) => subject)).toEqual([undefined, 'tim']);
   for (const secret of ['secret', token]) expect(fixture.logged.join()).not.toContain(secret);
 });
 
@@ -84,7 +84,7 @@ test('the refusals of one user neither fill the log nor hide those of another', 
   const request = { name: 'x'.repeat(10_000) };
   for (let i = 0; i < 100; i++) await refusedCall(eve, AuthService.RoleAdd, request);
   await refusedCall(await still.as('ann'), AuthService.AuthDisable, {});
-  const failed = lines('administrative act failed', still);
+  const failed = lines('admin action failed', still);
   expect(failed).toHaveLength(65);
   expect(failed[0]!.subject).toHaveLength(512);
   expect(failed.at(-1)).toMatchObject({ user: 'ann', act: 'AuthDisable', outcome: 'rejected' });

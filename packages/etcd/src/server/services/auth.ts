@@ -201,7 +201,7 @@ function logRefusedLogin(
   const { code, message } = HoldfastError.from(error);
   if (!enabled || code === 'cancelled' || code === 'deadline-exceeded') return;
   const subject = known.has(name) ? name : undefined;
-  backend.adminLog.about(call)('warn', 'login refused', { subject, reason: message });
+  backend.adminLog.about(call)('warn', 'login rejected', { subject, reason: message });
 }
 
 async function newUser(backend: Backend, request: AuthUserAddRequest): Promise<users.NewUser> {
