@@ -373,7 +373,11 @@ export interface JobCalls<Tx> extends JobOperations {
   // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
   /**
    * Defines a job that runs on a schedule. Use it instead of `schedule` if the task needs checkpoints or `job.effect`.
-   * @example holdfast.defineJob('digest', (run, job) => job.effect(`digest/${run.id}`, send), { cron: '0 8 * * *' });
+   * @example
+   * holdfast.defineJob('digest', (run, job) => {
+   *   const day = run.scheduledAt.toISOString().slice(0, 10);
+   *   return job.effect(`digest/${day}`, send);
+   * }, { cron: '0 8 * * *' });
    */
   defineJob<Checkpoint = undefined>(
     name: string,
