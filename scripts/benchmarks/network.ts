@@ -26,9 +26,9 @@ export function networkSection(): string {
 
 \`npm run bench -- network\` simulates a network by delaying every server response by 1 ms. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
 
-The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. Each number is a separate median of three rounds, which is why a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}.
+The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}.
 
-Leases are measured twice, with and without \`releaseInBackground\`. **The baselines wait for each release in both cases**, although you could skip that wait with them too.
+Leases are measured twice, with and without \`releaseInBackground\`, an option that returns without waiting for the lock to be released. **The baselines wait for each release in both cases**, although you could skip that wait with them too.
 
 | Operation | Holdfast calls/s | Baseline | Baseline calls/s | Ratio | Ratio on ${nodeOf(older.setting)} | Target | Result |
 |---|--:|---|--:|--:|--:|--:|---|

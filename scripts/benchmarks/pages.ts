@@ -130,9 +130,9 @@ ${networkSection()}${targetsSection()}## Jobs
 
 ![Jobs per second for Holdfast, pg-boss, and Graphile Worker](charts/jobs.svg)
 
-Measured with ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')} over loopback. Each job inserts one row in a transaction. A *fenced* job is marked as completed in that same transaction, so a worker that froze and woke up can't commit it a second time.
+Measured with ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')} over loopback. Each job inserts one row in a transaction. A *fenced* job is marked as completed in that same transaction, so a worker that wakes up from a freeze can't insert the row a second time.
 
-A job that's enqueued in another process starts after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker. Both numbers are medians, measured from the call that enqueues the job.
+When one process enqueues a job, a Holdfast worker in another process starts it after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker. Both numbers are medians, measured from the call that enqueues the job.
 
 ## PostgreSQL
 
@@ -154,7 +154,7 @@ Measured with ${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis
 
 ![Lock handoff time by backend and number of waiters](charts/waiters.svg)
 
-Handoff time runs from when one holder releases a lock until the next waiter acquires it. On Redis and PostgreSQL, the waiters are spread across eight processes. On the other backends, they're all in one process.
+Handoff time is the delay between one holder releasing a lock and the next waiter acquiring it. On Redis and PostgreSQL, the waiters are spread across eight processes. On the other backends, they're all in one process.
 
 The [full results](../bench/RESULTS.md) also cover guards, etcd, and the Holdfast server, and list the command for each benchmark.
 `;

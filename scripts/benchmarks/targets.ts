@@ -45,7 +45,7 @@ export function targetsSection(): string {
 |---|--:|--:|---|
 ${rows.join('\n')}
 
-We don't set targets for the lock benchmarks that run over loopback. They measure CPU time rather than round trips, and their ratios can vary by 50% between runs.
+We don't set targets for the lock benchmarks that run over loopback, with no simulated network delay. They measure CPU time rather than round trips, and their ratios can vary by 50% between runs.
 
 `;
 }

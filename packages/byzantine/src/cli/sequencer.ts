@@ -23,12 +23,15 @@ export const command = new Command(
   'sequencer',
 ).description(`Maintain a file metadata log that witnesses verify
 
-  holdfast witness sequencer run ./metadata --policy witnesses.policy --key orders.key`);
+  holdfast witness sequencer run ./metadata --policy witnesses.policy --key orders.key
+
+The sequencer is a server that records each file's hash in an ordered log. Witnesses cosign the log's entries, called
+commits, so that readers can detect outdated or forged files.`);
 
 command
   .verb(
     'start',
-    `Print the policy line that starts an empty log
+    `Define a new log and print the line to add to your policy file
 
   holdfast witness key orders.key --name example.com/orders
   holdfast witness sequencer start --policy witnesses.policy --key orders.key --lock 'orders/{name}'`,
@@ -84,15 +87,18 @@ and authentication.`,
 command
   .verb(
     'continue',
-    `Print the policy line for a new log that continues from an old log's last certified state
+    `Define a new log that picks up where an old one left off
 
   holdfast witness sequencer continue old.policy --policy new.policy
 
-Use this command to replace a witness, change the log's key, or recover a stuck log. Stop the holders and the sequencer
-first, because witnesses reject a new log that's missing a commit. A quorum of the old witnesses must still be running.
+Use this command to replace a witness, change the log's key, or recover a stuck log. The new log starts from the last
+commit that the witnesses certified.
 
-Then replace the old "files" line in the policy with the printed line, and restart everything with the new policy. The
-sequencer can keep its store or start with an empty one.`,
+First, stop the sequencer and the programs that write to the log. Otherwise, the new log could miss a late commit, and
+the witnesses would reject that log. Keep a quorum of the old witnesses running (for example, three out of four).
+
+The command prints a line that starts with "files". Put it in the new policy file in place of the log's old "files"
+line, and restart everything with that policy. The sequencer can keep its store or start with an empty one.`,
   )
   .argument('<old>', "The policy file you've been using")
   .option(

@@ -14,10 +14,14 @@ export const command = new Command(
   'witness',
 ).description(`Protect locks and file metadata from Byzantine servers
 
-  holdfast witness trial ./trial`);
+  holdfast witness trial ./trial
+
+Witnesses are independent servers that cosign each lock, in case the lock backend is Byzantine (compromised or faulty).
+A policy file lists the witnesses and lock holders that you trust, one per line. Several of these commands print a line
+for you to add to that file. For a walkthrough, see docs/guides/witnesses.md.`);
 
 command
-  .verb('trial', "Create four local witnesses, a holder's key, and a policy in a new directory")
+  .verb('trial', "Set up a local trial with four witnesses, a lock holder's key, and a policy file")
   .argument('<directory>')
   .option(
     '--port <port>',
@@ -38,13 +42,17 @@ This setup is only for trying things out. In production, run each witness on a s
 command
   .verb(
     'create',
-    `Create a witness in an empty directory and print its policy line
+    `Create a witness in an empty directory
 
   holdfast witness create ./witness --name one --url https://one.example:8431 --founder
 
-The directory holds the witness's key and a record of what it has signed. Never copy it or restore it from a backup, because
-a witness with an outdated record could sign conflicting requests. Unless you pass --founder, the witness waits
-${REPLACEMENT_WAIT_MS / 1_000} s after it first starts before it signs any leases.`,
+Add the line that this command prints to your policy file, which lists the witnesses that you trust.
+
+The directory holds the witness's key and a record of everything the witness has signed. Never copy the directory or
+restore it from a backup, because a witness with an outdated record could sign conflicting requests.
+
+Without --founder, the new witness is treated as a replacement. It won't sign locks for its first
+${REPLACEMENT_WAIT_MS / 1_000} seconds, which gives the old witness's signatures time to expire.`,
   )
   .argument('<directory>')
   .requiredOption(
@@ -63,9 +71,11 @@ ${REPLACEMENT_WAIT_MS / 1_000} s after it first starts before it signs any lease
 command
   .verb(
     'key',
-    `Generate a secret key for a holder or log, and print the public key for the policy
+    `Generate a key pair for a lock holder or a file metadata log
 
-  holdfast witness key bob.key --name bob`,
+  holdfast witness key bob.key --name bob
+
+Saves the secret key to the file and prints the public key, which goes in your policy file.`,
   )
   .argument('<file>')
   .requiredOption('--name <name>', 'Set the name of the holder or log (required)')
@@ -87,7 +97,7 @@ The witness only reads the policy at startup, so restart it after you change the
   )
   .option(
     '--share <file>',
-    "Read the witness's share of the threshold key from this file",
+    "Read the witness's key share from this file (see holdfast witness deal)",
     repeated,
   )
   .option(
@@ -102,12 +112,14 @@ The witness only reads the policy at startup, so restart it after you change the
 command
   .verb(
     'deal',
-    `Generate a threshold key, so that certificates carry one signature instead of a list
+    `Generate a threshold key, which lets witnesses combine their signatures into one
 
   holdfast witness deal witnesses.policy --save ./shares
 
-This command prints the key's policy line and saves one share of the key for each witness. Copy each share only to its own
-witness and then delete the directory, because anyone with enough shares can forge any certificate.`,
+This command splits the key into shares, saves one share for each witness, and prints a line to add to your policy file.
+
+Give each witness only its own share, and then delete the directory. Anyone who collects enough shares can forge the
+group's signature.`,
   )
   .argument('<policy>')
   .requiredOption('--save <dir>', 'Save the shares in this new directory (required)')

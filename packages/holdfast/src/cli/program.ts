@@ -35,7 +35,7 @@ const COMMANDS: Commands = {
     tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
     'signing-keys': () => import('./guards/signing-keys.ts'),
   }),
-  store: group('store', "Maintain a lock backend's data", {
+  store: group('store', "Maintain a store (a lock backend's data)", {
     backup: () => import('./store/backup.ts'),
     restore: () => import('./store/restore.ts'),
     verify: () => import('./store/verify.ts'),

@@ -61,7 +61,7 @@ const http = proxyVerb(
   )
   .option(
     '--service-timeout <duration>',
-    'Maximum time that the service can spend on one request, even if the network fails in the meantime',
+    'Assume that your service finishes every request within this time. If the network fails mid-request, newer lock holders wait this long',
     duration,
     '5m',
   )

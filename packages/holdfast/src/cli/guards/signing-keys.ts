@@ -10,7 +10,12 @@ export const command = new Command('signing-keys').description(`Manage the keys 
   holdfast server signing-keys rotate --discard   # if a key was stolen`);
 
 const rotation = command
-  .verb('rotate', 'Start signing with the next key, which guards already know')
+  .verb(
+    'rotate',
+    `Switch to a new signing key
+
+The server publishes its next public key in advance, so guards can fetch it before any tokens are signed with it.`,
+  )
   .option(
     '--server <url>',
     'Server URL, such as etcd://root@host:2379, with the password in HOLDFAST_PASSWORD (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',

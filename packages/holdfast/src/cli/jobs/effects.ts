@@ -46,8 +46,10 @@ export const command = addStoreOptions(
   holdfast effects --database postgres://app@db/shop
   holdfast effects show pay/42
 
-An effect is an external API call that Holdfast records. It's in doubt if it may or may not have happened. Both examples also
-print the commands that resolve such an effect. Payloads, responses, and error messages can contain secrets, so only "show"
+An effect is an external API call that Holdfast records. An effect is in doubt when Holdfast can't tell whether the call
+went through. For those effects, the output includes commands that you can run to resolve them.
+
+Payloads, responses, and error messages can contain secrets, so only "show"
 prints them.`)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
@@ -101,7 +103,7 @@ addStoreOptions(
     )
     .requiredOption(
       '--version <version>',
-      'Version of the effect that "show" printed before you checked with the provider (required)',
+      'Fail if the effect has changed since this version. Get the version from "show" before you check with the provider (required)',
     ),
 ).handle(async ({ id, decision, version, ...values }) => {
   const resolution = await parseResolution(decision, readResponse);

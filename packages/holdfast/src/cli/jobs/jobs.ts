@@ -124,7 +124,10 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'retry',
-    'Make a failed, in-doubt, cancelled, waiting, or delayed job due now',
+    `Queue a job to run now
+
+You can retry a job that failed, was cancelled, or is in doubt. Retrying a waiting or delayed job skips any remaining
+delay.`,
     'Retry all failed and in-doubt jobs',
   ).option(...FORCE_OPTION),
 ).handle((values) => repairSelected('retry', values));
@@ -138,7 +141,10 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'cancel',
-    'Stop a job from committing or starting effects (undo with "retry")',
+    `Cancel a job
+
+A cancelled job can't commit its transactions or start new effects (external API calls). To undo this, use holdfast jobs
+retry.`,
     'Cancel all failed jobs',
   ),
 ).handle((values) => repairSelected('cancel', values));

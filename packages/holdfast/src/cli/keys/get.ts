@@ -9,8 +9,10 @@ export const command = keyCommand('get')
   holdfast kv get config/theme
   holdfast kv get config/ --prefix
 
-With --prefix, each line has a key and its value, separated by a tab. Control characters are escaped, unless you send a single
-value to a pipe or a file. Exits with ${EXIT.free} if the key doesn't exist.`)
+With --prefix, each line has a key and its value, separated by a tab. Control characters, such as newlines, are escaped.
+To get a value without escaping, leave out --prefix and redirect the output to a file or pipe.
+
+Exits with ${EXIT.free} if the key doesn't exist.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using locks = await openToRead(values);
     let count = 0;

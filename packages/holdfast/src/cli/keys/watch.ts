@@ -11,8 +11,10 @@ export const command = keyCommand('watch')
   holdfast kv watch config/theme
   holdfast kv watch orders/ --prefix --json
 
-Each line is either "put KEY VALUE" or "delete KEY", separated by tabs. Control characters in keys and values are escaped, so
-use --json in scripts. If a key changes quickly, you may not see every value.`)
+Each change is printed as "put KEY VALUE" or "delete KEY", with tabs between the fields. This format escapes control
+characters, so use --json if a script needs the exact keys and values.
+
+If a key changes quickly, you may not see every value.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using locks = await openToRead(values);
     const stopping = new AbortController();

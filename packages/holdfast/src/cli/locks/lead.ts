@@ -23,8 +23,9 @@ export const command = new Command('lead')
   holdfast lead gateway -- ./serve-gateway.sh
   holdfast lead gateway --ttl 6s --address '10.0.0.1/24 dev eth0'   # router failover
 
-Waits to become the leader, then runs the command. If this process loses leadership, it terminates the command the same way
-holdfast run does, and restarts it the next time it's elected. If the command exits on its own, holdfast exits with the same code.
+Waits to become the leader, then runs the command. If this process loses leadership, the command is terminated, as with
+holdfast run. The command starts again when this process is reelected. If the command exits on its own, holdfast exits
+with the same code.
 
 Point --url or HOLDFAST_URL at the same server on every machine. With kubernetes://NAMESPACE, the election uses a Kubernetes Lease.`)
   .argument('<election>')

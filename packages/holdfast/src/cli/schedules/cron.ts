@@ -34,7 +34,7 @@ Times are in UTC by default. With --file, each schedule can also set timeZone, t
 Database schedules, which you define in code with holdfast.schedule, also have a history and manual controls:
 
   holdfast cron history billing
-  holdfast cron run billing --extra   # without --extra, this only resumes the last run
+  holdfast cron run billing --extra   # start a new run now, if the last one has finished
   holdfast cron pause billing
   holdfast cron resume billing`)
   .handle(runSchedules);
@@ -70,8 +70,11 @@ verb('history', "Show a database schedule's recent runs and the status of the jo
     }),
   );
 
-verb('run', "Resume a database schedule's last run and retry its failed jobs")
-  .option('--extra', 'Allow an extra run, which repeats the whole task')
+verb('run', "Finish a database schedule's last run and retry that run's failed jobs")
+  .option(
+    '--extra',
+    'Start a new run, which repeats the whole task (ignored if the last run is unfinished)',
+  )
   .handle(
     printing(async (schedule, { extra = false }) => {
       const outcome = await schedule.run(extra);

@@ -11,14 +11,20 @@ export const command = new Command('adopt')
 
   holdfast store adopt ./locks 5f0c93b1a4e7d260
 
-Guards reject locks from a new store, because its fencing tokens can't be compared with the old store's. The guard's error
-message includes the old store's backend ID. This command assigns that ID to the new store and advances its tokens past all the
-old ones. Afterward, restart the programs that use the store.
+If you lose a store and start over with an empty one, guards reject your locks, because they can't compare fencing
+tokens from different stores. Each store is identified by a backend ID, and you'll find the old ID in the guard's error
+message.
+
+This command gives the new store that ID and advances its tokens past the old ones. Afterward, restart the programs that
+use the store.
 
 Only do this if the old store is permanently lost, because two stores with the same ID could grant the same lock twice.
 
-New tokens are based on this machine's clock, so the clock must be correct. If the old store's tokens were ahead of the clock,
-pass its highest token with --above.`)
+The new store calculates its next token from the current time, so this machine's clock must be correct.
+
+The clock-based tokens can still be too low, for example if the old store once ran with its clock set in the future. In
+that case, pass the old store's highest token with --above. If you only find out later, from stale-token errors, run
+holdfast store advance.`)
   .argument('<store>')
   .argument('<backend-id>')
   .option(...ABOVE_OPTION)

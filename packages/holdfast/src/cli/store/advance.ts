@@ -10,11 +10,12 @@ export const command = new Command('advance')
   holdfast store advance --url etcd://10.0.0.1:2379
   holdfast store advance --above 22020974584102
 
-Run this after you restore etcd or roll back a disk snapshot. All current locks are lost, so their holders have to acquire them
+Restoring etcd or rolling back to a disk snapshot also rolls back the fencing tokens, so guards reject new locks as
+stale. This command moves the tokens forward. It also revokes all current locks, so their holders have to acquire them
 again.
 
-New tokens are based on this machine's clock, so the clock must be correct. If a guard still rejects new locks, pass the highest
-token that it has seen with --above.`)
+The next token is calculated from the current time, so this machine's clock must be correct. If a guard still rejects
+new locks, run the command again and set --above to the higher token in the guard's error message.`)
   .option(...ABOVE_OPTION)
   .option('--json', 'Output JSON, such as {"above":22020974584102}')
   .option(...URL_OPTION)

@@ -13,20 +13,25 @@ export const command = new Command('copy')
   .description(`Copy one store to another, even across backend types
 
   holdfast store copy ./locks etcd://10.0.0.1:2379
-  holdfast store copy ./locks redis://10.0.0.1   # prints a parameter to add to this URL
+  holdfast store copy ./locks redis://10.0.0.1
   holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme   # one tenant (set HOLDFAST_PASSWORD)
   holdfast store copy --move POSTGRES_URL LOCKS_URL   # move only the locks out of PostgreSQL
 
 Stop the programs that use the source first, because the copy fails if the source changes. The destination must be empty.
 
-All records are copied, held locks stay held until they would have expired, and fencing tokens keep increasing. Between two
-etcd-compatible servers, the command copies all keys and leases instead.
+The command copies all of Holdfast's records. Held locks stay held until they would have expired, and fencing tokens
+keep increasing. If both stores are etcd-compatible servers, the copy includes every etcd key and lease, not just
+Holdfast's.
 
-With --move, your data stays in PostgreSQL. Its guard switches to the new backend and rejects all locks from the old one, and you
-don't need to add anything to the new URL. It's safe to interrupt a move and run it again.`)
+Use --move if one PostgreSQL database holds both your tables and your locks, and you want to move only the locks. The
+guard that protects your tables then accepts locks from the new backend and rejects all locks from the old one. It's
+safe to interrupt a move and run it again.
+
+After a copy to Redis, the command prints a parameter that your programs must add to their Redis URL. You don't need
+this parameter with --move.`)
   .argument('<from>')
   .argument('<to>')
-  .option('--move', "Also switch the source database's guard to the destination")
+  .option('--move', "Make the source database's guard accept locks only from the destination")
   .option('--into-non-empty', 'Copy even if the destination already has data')
   .option('--for-server', 'Create the destination as a data directory for holdfast server run')
   .option(

@@ -12,9 +12,14 @@ export const command = new Command('restore')
 
   holdfast store restore locks.backup ./locks
 
-Replaces the directory's contents. New fencing tokens are based on this machine's clock, which makes them higher than any that
-the old store issued. That only works if the clock is correct and the old store is no longer in use. If the old store's tokens
-were ahead of the clock, pass its highest token with --above.`)
+This command replaces the directory's contents. Before you run it, make sure that the old store is no longer in use.
+
+The old store may have issued more fencing tokens after the backup was made. To skip past them, the restored store
+calculates its first token from the current time, so this machine's clock must be correct.
+
+The clock-based tokens can still be too low, for example if the old store once ran with its clock set in the future. In
+that case, pass the old store's highest token with --above. If you only find out later, from stale-token errors, run
+holdfast store advance.`)
   .argument('<file>')
   .argument('<directory>')
   .option(...ABOVE_OPTION)
