@@ -36,6 +36,7 @@ const DATABASES = [
     start: () => startPostgres(),
     guard: createPostgresHoldfast,
     clients: ORMS,
+    driver: 'pg',
     sleep: 'select pg_sleep(100)',
     sleepers: "pg_stat_activity where wait_event = 'PgSleep'",
     table: CREATE_SALES.replace('int auto_increment', 'serial'),
@@ -45,6 +46,7 @@ const DATABASES = [
     start: () => startMysql(process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB'),
     guard: createMysqlHoldfast as unknown as typeof createPostgresHoldfast,
     clients: MYSQL_ORMS,
+    driver: 'mysql2',
     sleep: 'select sleep(100)',
     sleepers: "information_schema.processlist where state = 'User sleep'",
     table: CREATE_SALES,
@@ -378,24 +380,28 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       () => client.query(INSERT),
     ]));
 
-  it('@nestjs-cls/transactional refuses its own exits with Prisma', () =>
-    expectRefused(
-      async (url, poolSize) => {
-        const { TransactionHost } = await import('@nestjs-cls/transactional');
-        const orm = await database.clients.Prisma!(url, poolSize);
-        const context = new TransactionHost<Foreign>({
-          getFallbackInstance: () => orm.client,
-          wrapWithTransaction: (_: unknown, work: Foreign, setTx: Foreign) =>
-            orm.transact((tx) => work(setTx(tx))),
-        } as Foreign);
-        return { ...orm, options: { context } };
-      },
-      ({ raw, options: { context: host } }) =>
-        [Propagation.RequiresNew, Propagation.NotSupported].map(
-          (propagation) => () =>
-            host.withTransaction(propagation, async () => raw(host.tx, INSERT)),
-        ),
-    ));
+  // Holdfast doesn't patch a plain driver's pool, so only the `TransactionHost` can reject its exits.
+  it.each(['Prisma', database.driver])(
+    '@nestjs-cls/transactional rejects its own exits with %s',
+    (client) =>
+      expectRefused(
+        async (url, poolSize) => {
+          const { TransactionHost } = await import('@nestjs-cls/transactional');
+          const orm = await database.clients[client]!(url, poolSize);
+          const context = new TransactionHost<Foreign>({
+            getFallbackInstance: () => orm.client,
+            wrapWithTransaction: (_: unknown, work: Foreign, setTx: Foreign) =>
+              orm.transact((tx) => work(setTx(tx))),
+          } as Foreign);
+          return { ...orm, options: { context } };
+        },
+        ({ raw, options: { context: host } }) =>
+          [Propagation.RequiresNew, Propagation.NotSupported].map(
+            (propagation) => () =>
+              host.withTransaction(propagation, async () => raw(host.tx, INSERT)),
+          ),
+      ),
+  );
 
   it('an extension of Prisma cannot take a call on tx out of the transaction', async () => {
     const orm = await openOrm<Opened>(database.clients.Prisma!);
@@ -606,6 +612,25 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const orm = await openOrm(open);
       sabotage(orm);
       await expect(openHoldfast(orm)).rejects.toMatchObject({ code: 'unsupported' });
+    });
+
+    it("rejects MikroORM if its Knex client can't destroy a broken connection", async () => {
+      const orm: Opened = await openOrm(openMikroOrmContext);
+      const { client } = orm.client.em.getKnex();
+      client.destroyRawConnection = undefined;
+      onTestFinished(() => void delete client.destroyRawConnection);
+      await expect(openHoldfast(orm)).rejects.toMatchObject({
+        code: 'unsupported',
+        message: expect.stringContaining('destroyRawConnection'),
+      });
+    });
+
+    it("doesn't mistake a client with its own `getDialect` helper for Sequelize", async () => {
+      const orm = await openOrm(openKnex);
+      Object.assign(orm.client, { getDialect: () => database.name });
+      const holdfast = await openHoldfast(orm);
+      await holdfast.withLock('a', (tx) => orm.sell(tx, saleTo('ann')));
+      expect(await customers()).toEqual(['ann']);
     });
 
     it('names the remedy for a wrong context', async () => {

@@ -57,6 +57,23 @@ describe('any transaction', () => {
     expect(actionsOf(decide({ ...PLAIN, mayRerunCallback: true }, attempt))).toEqual(['retry']);
   });
 
+  test('stops rerunning the callback as soon as its timeout expires', () => {
+    const attempt = { ...failWith('conflict'), stage: 'callback' } as const;
+    const policy = { ...PLAIN, mayRerunCallback: true };
+    expect(decide(policy, { ...attempt, leftMs: 1 }, { ...attempt, leftMs: 0 })).toMatchObject([
+      { action: 'retry' },
+      { action: 'fail', error: { code: 'conflict' } },
+    ]);
+  });
+
+  test('stops waiting for a spare connection as soon as its timeout expires', () => {
+    const failure = { kind: 'no-spare-connection' } as const;
+    expect(decide(PLAIN, { failure, leftMs: 1 }, { failure, leftMs: 0 })).toMatchObject([
+      { action: 'retry' },
+      { action: 'fail', error: { code: 'deadline-exceeded' } },
+    ]);
+  });
+
   test("never retries the callback's own error", () => {
     const attempt = { ...failWith('conflict'), stage: 'callback', isCallbackError: true } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['fail']);

@@ -5,6 +5,7 @@
 import { randomUUID } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type pg from 'pg';
+import postgres from 'postgres';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
@@ -109,6 +110,15 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       );
       expect(results.map(({ created }) => created)).toEqual([true, false, true, false]);
       expect(await countJobs(`name = 'shared' and id <> 'b'`, 'distinct xmin::text')).toBe(1);
+    });
+
+    it("isn't used with postgres.js, where a frozen process would keep the whole group locked", async () => {
+      const sql = postgres(asRole(server.url, 'app'));
+      onTestFinished(() => sql.end());
+      await using holdfast = await createHoldfast(sql);
+      const jobs = holdfast.defineJob('separate');
+      await Promise.all(ids('', 3).map((id) => jobs.enqueue(undefined, { id })));
+      expect(await countJobs(`name = 'separate'`, 'distinct xmin::text')).toBe(3);
     });
 
     it('makes one call for an effect that two callers in the same group request', async () => {

@@ -2,7 +2,7 @@
  * Covers tests that use `memory:` locks while sharing a database with the application. The common
  * cases are in `prove test-runners`.
  */
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
 import {
@@ -14,6 +14,7 @@ import { createHoldfast } from './index.ts';
 
 describe.skipIf(!hasPostgres)('a backend in memory', () => {
   const { servers, sql } = usePostgres();
+  beforeAll(async () => (await prepareShop(servers.direct)).end());
 
   async function open(url: string) {
     const pool = openPool(asRole(servers.direct.url, 'app'));
@@ -23,8 +24,15 @@ describe.skipIf(!hasPostgres)('a backend in memory', () => {
     return { locks, holdfast };
   }
 
+  it("doesn't change the `lock_timeout` of a pooled connection", async () => {
+    const pool = openPool(asRole(servers.direct.url, 'app'), { max: 1, lock_timeout: 7_000 });
+    onTestFinished(() => pool.end());
+    await using holdfast = await createHoldfast(pool, { locks: await startClient('memory:') });
+    await holdfast.withLock('b', () => {});
+    expect((await pool.query('show lock_timeout')).rows).toEqual([{ lock_timeout: '7s' }]);
+  });
+
   it("passes the application's floor and protected tables, and leaves its fence intact", async () => {
-    await (await prepareShop(servers.direct)).end();
     const [app, test] = [await open(temporaryDirectory()), await open('memory:')];
     const stale = await app.locks.withLock('a', String);
     await app.holdfast.withLock('a', () => {});

@@ -156,6 +156,17 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
   });
 
+  it('are still used for a lock whose high-water mark was created by a reader', async () => {
+    const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
+    await locks.withLock('a', ({ token }) =>
+      pool.query(`begin; select holdfast_guard.fence('a', ${token}, 'read'); commit`),
+    );
+    const { lastToken } = await locks.backend.status();
+    await holdfast.withLock('a', nothing);
+    // Falling back to a lease would have issued a new token.
+    expect(await locks.backend.status()).toMatchObject({ lastToken });
+  });
+
   it('admit the token of a share, which has no lock request, and fence it like a lease', async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     await locks.stock('seats').add(5);

@@ -946,6 +946,18 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     });
   });
 
+  it("doesn't mistake a statement that outlasts `idleTimeout` for a dead connection", async () => {
+    const clock = new ManualClock();
+    await using timed = await createHoldfast(pool, { clock, idleTimeout: '1m' });
+    await timed.withFence(held('r', 5), async (tx) => {
+      const running = tx.query('select 1');
+      // A keep-alive would be stuck behind the statement for all this time, and become overdue.
+      clock.advance(120_000);
+      await running;
+    });
+    expect(await markOf('r')).toBe(5);
+  });
+
   it("doesn't wait forever for a response when the network is down", async () => {
     const clock = new ManualClock();
     const own = new pg.Pool({ connectionString: url, max: 1 });

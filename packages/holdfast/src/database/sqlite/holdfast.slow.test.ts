@@ -68,6 +68,23 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     expect(() => holdfast.schedule('a', '0 0 1 1 *', work)).toThrow('synchronous');
   });
 
+  test('a commit that violates a deferred constraint is rejected and rolled back', async () => {
+    await using holdfast = await createHoldfast(() =>
+      connect(':memory:').exec(`create table seats (id integer primary key);
+        create table sales (seat integer references seats deferrable initially deferred)`),
+    );
+    const grant = { lock: 'a', token: 1, ensureHeld() {} };
+    await expect(
+      holdfast.withFence(grant, (tx) => tx.prepare('insert into sales values (7)').run()),
+    ).rejects.toMatchObject({
+      code: 'invalid-argument',
+      outcome: 'rejected',
+      cause: { code: 'SQLITE_CONSTRAINT_FOREIGNKEY' },
+    });
+    const sales = await holdfast.withFence(grant, (tx) => tx.prepare('select * from sales').all());
+    expect(sales).toEqual([]);
+  });
+
   test('the guard closes each connection that it has opened', async () => {
     const opened: ReturnType<typeof connect>[] = [];
     const holdfast = await createHoldfast(() => {
