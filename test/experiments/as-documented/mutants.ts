@@ -27,6 +27,8 @@ export const experiment: Experiment = {
 };
 
 const NOTICED_MIN = 0.85;
+/** How much of a line the log shows on each side of a mutation. */
+const CONTEXT_CHARACTERS = 100;
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed, log } = context;
@@ -141,7 +143,11 @@ async function findFailure(
 }
 
 function describe({ file, line, before, after }: Mutation): string {
-  // A generated line holds a whole file of SQL.
-  const shorten = (text: string) => text.trim().slice(0, 200);
+  // A generated line holds a whole file of SQL, so only show the text around the change.
+  const changedAt = before.split('').findIndex((character, at) => character !== after[at]);
+  const start = Math.max(changedAt - CONTEXT_CHARACTERS, 0);
+  const end = changedAt + CONTEXT_CHARACTERS;
+  const shorten = (text: string) =>
+    `${start > 0 ? '…' : ''}${text.slice(start, end).trim()}${end < text.length ? '…' : ''}`;
   return `${file}:${line}\n    - ${shorten(before)}\n    + ${shorten(after)}`;
 }
