@@ -27,7 +27,8 @@ export async function buildBetterSqlite({
 }: {
   isOptimized?: boolean;
 } = {}): Promise<string> {
-  const manifest = require.resolve('better-sqlite3/package.json');
+  // In `prove mutants`, the package is a symbolic link, which `require.resolve` doesn't always follow.
+  const manifest = realpathSync.native(require.resolve('better-sqlite3/package.json'));
   // From version 13 on, the package contains its addons.
   const prebuilt = resolve(manifest, `../prebuilds/${process.platform}-${process.arch}.node`);
   if (existsSync(prebuilt)) return prebuilt;
