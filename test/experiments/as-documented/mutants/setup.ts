@@ -33,11 +33,15 @@ function hasFailed(task: RunnerTask): boolean {
   return task.result?.state === 'fail' || (task.type === 'suite' && task.tasks.some(hasFailed));
 }
 
-function record(
-  type: Exclude<Event['type'], 'reached'>,
-  { id, name, file, result }: RunnerTask,
-): void {
-  const error = result?.errors?.[0]?.stack;
+/** If a suite's hook fails, the error is on that suite rather than on the file or a test. */
+function findError(task: RunnerTask): string | undefined {
+  const own = task.result?.errors?.[0]?.stack;
+  return own ?? (task.type === 'suite' ? task.tasks.map(findError).find(Boolean) : undefined);
+}
+
+function record(type: Exclude<Event['type'], 'reached'>, task: RunnerTask): void {
+  const { id, name, file } = task;
+  const error = findError(task);
   const event: Event = { type, id, name, error, file: file.name, atMs: process.uptime() * 1_000 };
   appendFileSync(EVENTS, `${JSON.stringify(event)}\n`);
   // Each probe reports once, until this set is replaced.
