@@ -3,10 +3,11 @@
  * started them.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { inBackground } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
+import { delay } from '../testing/verdicts.ts';
 import { connect, type LockClient } from './client.ts';
 
 /** Records the context of each call to the backend, and of each timer that is set. */
@@ -61,4 +62,26 @@ test("a callback runs in its caller's context, even after a wait and in a shared
     storage.run(caller, () => locks.withLock('a', () => storage.getStore())),
   );
   expect(await finish(Promise.all(runs))).toEqual(callers);
+});
+
+test("a request's trace doesn't include the batches that were queued behind its own", async () => {
+  const { link, clock, pass, finish } = await setUp();
+  const storage = new AsyncLocalStorage<string>();
+  const properties = { ...link.properties, canSendTraces: true };
+  vi.spyOn(link, 'properties', 'get').mockReturnValue(properties);
+  // Writing to a cell doesn't start a span, so the tracer only has to exist.
+  const tracer = { start: vi.fn(), within: vi.fn(), fields: () => [] };
+  const locks = await storage.run('connect', () => connect(link, { clock, tracer }));
+  onTestFinished(() => finish(locks.close()).finally(() => storage.disable()));
+  const contexts: unknown[] = [];
+  link.inject(({ method }) => {
+    if (method !== 'apply') return undefined;
+    contexts.push(storage.getStore());
+    return delay(500);
+  });
+  const write = (name: string) => storage.run(name, () => locks.cell(name).compareAndSet(0, ''));
+  const first = write('first');
+  await pass();
+  await finish(Promise.all([first, write('second')]));
+  expect(contexts).toEqual(['first', 'connect']);
 });

@@ -1,7 +1,9 @@
 /** Tests how a view catches up, fails, and closes. */
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
+import { untilCollected } from '../../../../../test/support/garbage.ts';
 import { failWith } from '../../testing/verdicts.ts';
+import { Reader } from '../reader.ts';
 
 it('a view has the keys of its namespace in byte order, whatever the order of their writes', async () => {
   const { locks, other } = await setUp({ namespace: 'app/' });
@@ -47,4 +49,17 @@ it('a view whose updates have ended with an error gives no old data', async () =
   expect(() => view.entries()).toThrow('permission-denied');
   await view.close();
   expect(view.size).toBe(0);
+});
+
+it("refreshing an open view doesn't leak its earlier subscriptions", async () => {
+  const { locks } = await setUp();
+  const follow = vi.spyOn(Reader.prototype, 'followRecords');
+  const view = locks.view('k/');
+  await view.refresh();
+  const signals = follow.mock.calls.map(([, signal]) => new WeakRef(signal));
+  follow.mockRestore();
+  expect(signals).toHaveLength(2);
+  await view.refresh();
+  await untilCollected(signals, 'the earlier subscriptions');
+  await view.close();
 });
