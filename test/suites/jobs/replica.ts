@@ -41,6 +41,8 @@ export function interceptStatements(): () => void {
 export class Replica implements Clock {
   readonly client: DatabaseClient;
   readonly logs: string[] = [];
+  /** The entries in `logs` that have the level `error`. */
+  readonly errorLogs: string[] = [];
   holdfast!: Guard;
   tables!: Tables;
   intercept: Interceptor = (_, send) => send();
@@ -56,10 +58,11 @@ export class Replica implements Clock {
   }
 
   async open(options: HoldfastOptions): Promise<void> {
-    const log =
-      typeof options.locks === 'object'
-        ? undefined
-        : (_: string, text: string) => this.logs.push(text);
+    const record = (level: string, text: string) => {
+      this.logs.push(text);
+      if (level === 'error') this.errorLogs.push(text);
+    };
+    const log = typeof options.locks === 'object' ? undefined : record;
     this.holdfast = await this.client.guard({ ...options, log, clock: this });
   }
 

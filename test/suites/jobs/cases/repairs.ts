@@ -342,6 +342,32 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const [id, expected] of Object.entries(days))
       assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
+  async 'a page limit can be anything from 1 to 1,000'({ holdfast }) {
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    for (const limit of [1, 1_000])
+      assert.equal((await holdfast.jobs.list({ limit })).items.length, 1);
+    for (const limit of [0, 1.5, 1_001])
+      await fails(holdfast.jobs.list({ limit }), 'invalid-argument');
+  },
+  async 'waiting for a skipped job throws `cancelled` without suggesting a retry'({
+    holdfast,
+    changeRow,
+  }) {
+    const jobs = holdfast.defineJob(JOB);
+    await jobs.enqueueMany(jobsFor(['a', 'b']));
+    // This is what happens to a scheduled run when a later one replaces it.
+    await changeRow('a', { state: 'skipped' });
+    await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), {
+      code: 'cancelled',
+      message: `The "${JOB}" job "a" was skipped.`,
+    });
+    // A cancelled job can be retried, so its error does suggest that.
+    await holdfast.jobs.cancel(JOB, 'b');
+    await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'b' }), {
+      code: 'cancelled',
+      message: /jobs\.retry/,
+    });
+  },
   async 'a page lists each job exactly once while the jobs change state'({ holdfast, changeRow }) {
     const ids = range(4);
     await holdfast.defineJob(JOB).enqueueMany(jobsFor(ids));

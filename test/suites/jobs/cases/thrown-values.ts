@@ -57,7 +57,8 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
       await fails(holdfast.effect(id, fail, { hadNoEffect }), 'in-doubt', 'unknown');
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
-    assert.equal(own.logs.filter((line) => line.includes('hadNoEffect')).length, 2);
+    // Advice to return true would lead to duplicate calls.
+    assert.equal(own.logs.filter((line) => /hadNoEffect.*return false/.test(line)).length, 2);
   },
   async 'withLock and once reject with the very value that their callback threw'({ open, locks }) {
     const { holdfast } = await open({ locks });

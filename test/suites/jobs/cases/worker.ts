@@ -1,6 +1,7 @@
 /** Tests a worker's slots and lease, and how it counts errors, crashes, and outages. */
 import assert from 'node:assert/strict';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
+import { vi } from 'vitest';
 import { TTL_MS_DEFAULT } from '../../../../packages/holdfast/src/client/session/sessions.ts';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { prepareJobs } from '../../../../packages/holdfast/src/jobs/enqueue.ts';
@@ -109,14 +110,17 @@ export const WORKER_CASES: Case[] = [
       await holdfast.jobs.retry(JOB, 'once', { force: true });
       await untilJob('once', 'completed');
     },
-    async 'each failed attempt is logged, and progress renews the retries'({ holdfast, own }) {
+    async 'each failed attempt is logged as an error, and progress renews the retries'({
+      holdfast,
+      own,
+    }) {
       const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.saveCheckpoint(Math.min(job.attempt, 3)).then(fail),
         { retries: 1, backoff: '10ms', initialCheckpoint: 0 },
       );
       await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'job-failed', 'unknown');
-      const logged = own.logs
+      const logged = own.errorLogs
         .filter((text) => text.includes('bad line'))
         .map((text) => text.split(' ')[1]);
       assert.deepEqual(logged, ['1', '2', '3', '4']);
@@ -195,6 +199,33 @@ export const WORKER_CASES: Case[] = [
       );
       assert.equal((await untilJob('a', 'completed')).result, 'calling');
     },
+    async "after a blocking step, a checkpoint's transaction waits for other handlers that are ready to run"({
+      holdfast,
+      own,
+      untilJob,
+    }) {
+      const [first, second] = [new Stop(), new Stop()];
+      const jobs = holdfast.defineJob(
+        JOB,
+        (_, job) =>
+          job.id === 'a'
+            ? first.wait().then(() => job.saveCheckpoint(1))
+            : second.wait().then(() => ({ transactions: commit.mock.calls.length })),
+        { initialCheckpoint: 0 },
+      );
+      await jobs.enqueueMany(jobsFor(['a', 'b']));
+      await Promise.all([first.reached, second.reached]);
+      const commit = vi.spyOn(own.tables.host, 'commit');
+      // To the worker, this looks like a step that blocked the event loop.
+      own.freeze();
+      await sleep(TTL_MS_DEFAULT / 8);
+      own.thaw();
+      first.release();
+      await setImmediate().then(second.release);
+      // If the second handler blocked too, an open transaction would sit idle until it was done.
+      assert.deepEqual((await untilJob('b', 'completed')).result, { transactions: 0 });
+      await untilJob('a', 'completed');
+    },
     async 'an idle guard without jobs sends nothing'({ holdfast, own }) {
       await holdfast
         .defineJob(JOB, nothing, { worker: false })
@@ -210,6 +241,20 @@ export const WORKER_CASES: Case[] = [
         sent.filter((text) => !text.includes('"expires_at":{"atMost"')),
         [],
       );
+    },
+    async "a process that isn't a worker stops waking up once it has its result"({
+      holdfast,
+      own,
+    }) {
+      await holdfast
+        .defineJob(JOB, nothing, { worker: false })
+        .enqueueAndWait(undefined, { id: 'a' });
+      const wakeAt = vi.spyOn(own, 'wakeAt');
+      await until('two poll intervals without a new timer', async () => {
+        wakeAt.mockClear();
+        await sleep(2_000);
+        return wakeAt.mock.calls.length === 0;
+      });
     },
   }),
   ...cases(['async callbacks'], {
