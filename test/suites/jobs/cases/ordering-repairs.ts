@@ -76,8 +76,7 @@ const DOUBT_CASES = cases([], {
     await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
     assert.equal((await holdfast.effects.get('charge'))!.needsIntervention, true);
-    // The count can be too low if a busy database makes us retry the write, so check the jobs themselves.
-    await jobs.cancel(KEY);
+    assert.equal(await jobs.cancel(KEY), 1);
     const [a, b] = [(await jobs.get('a'))!, (await jobs.get('b'))!];
     assert.deepEqual([a.state, a.holdsKey, b.state], ['delayed', true, 'cancelled']);
   },
