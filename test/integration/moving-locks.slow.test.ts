@@ -1,6 +1,6 @@
 /** Moves the locks from a guarded PostgreSQL database to another backend with `holdfast store copy --move`. */
 import { randomUUID } from 'node:crypto';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { grantsSql } from '../../packages/holdfast/src/backend/postgres/schema.ts';
 import { command as copyCommand } from '../../packages/holdfast/src/cli/store/copy.ts';
 import {
@@ -111,6 +111,34 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
         await holdfast.withLock('schema', nothing);
       },
     );
+
+    test('after the move, a process that forgets the `locks` option gets a warning at startup', async () => {
+      const { url, redisUrl, old, open } = await setUp();
+      const log = vi.fn();
+      await (await open({ log })).close();
+      await old.close();
+      expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
+      await open({ log, locks: redisUrl });
+      expect(log).not.toHaveBeenCalled();
+
+      await open({ log });
+      expect(log.mock.calls).toEqual([
+        ['warn', expect.stringContaining("the `locks` option isn't set"), { isAboutUsage: true }],
+      ]);
+    });
+
+    test('the move can give Redis its own backend ID, and a plain copy moves the locks back', async () => {
+      const { url, redisUrl, old, open } = await setUp();
+      const locks = `${redisUrl}?backendId=shop`;
+      await old.close();
+      expect(await run(moveArguments(url, locks))).toMatchObject({ code: 0 });
+      const onRedis = await open({ locks });
+      await onRedis.withLock('a', nothing);
+      await onRedis.close();
+
+      expect(await run(['store', 'copy', locks, url])).toMatchObject({ code: 0 });
+      await (await open()).withLock('a', nothing);
+    });
 
     test('running it again leaves newer values and held locks alone', async () => {
       const { url, redisUrl, old, open } = await setUp();

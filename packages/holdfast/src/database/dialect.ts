@@ -37,6 +37,8 @@ export interface Dialect {
   checkBackend(backendId: string): Promise<void>;
   /** Checks whether a lock backend is installed in this schema. */
   hasBackend?(schema?: string): Promise<boolean>;
+  /** Checks whether the locks in this schema have been moved to another backend. */
+  hasMovedLocks?(schema?: string): Promise<boolean>;
   /** Creates the driver for one transaction. Nothing is sent until its `transact` is called. */
   createConnection(transaction: Transaction): Connection;
   /** Runs before a grant's transaction, and records the grant's backend ID if that hasn't happened yet. */

@@ -126,9 +126,8 @@ export async function openHoldfast<Tx>(
     await database.dialect.open();
     await probeTx(database, source.sql);
     const follow = await following?.open(database, source.sql!);
-    // Without `locks`, the guard may only be meant to check grants from other processes, whose
-    // backend we don't know.
     if (options.locks) await checkBackend(database);
+    else await warnIfLocksMoved(database);
     const jobs = createJobService<Tx>(database);
     if (database.dialect.store) await jobs.open();
     return Object.assign(buildHoldfast(database, own, jobs), follow && { follow, canFollow: true });
@@ -136,6 +135,17 @@ export async function openHoldfast<Tx>(
     await own?.close();
     throw error;
   }
+}
+
+/**
+ * This is a warning rather than an error, because a process doesn't need a lock backend if it only
+ * runs jobs or checks other processes' grants.
+ */
+async function warnIfLocksMoved({ dialect, options, log }: Database): Promise<void> {
+  if (!(await dialect.hasMovedLocks?.(Object(options.backend).schema))) return;
+  const text =
+    "This database's locks were moved to another backend, but the `locks` option isn't set, so every lock and election in this process will fail. Pass the new backend's URL to createHoldfast as `locks`.";
+  log('warn', text, { isAboutUsage: true });
 }
 
 async function checkBackend({ locks, dialect, context }: Database): Promise<void> {

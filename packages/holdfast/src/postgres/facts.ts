@@ -31,3 +31,9 @@ export const UNCONFIRMED_COMMIT =
  */
 export const SERVER_ID = `pg_catalog.concat(extract(epoch from pg_catalog.pg_postmaster_start_time()), '/',
   (select oid from pg_catalog.pg_database where datname operator(pg_catalog.=) pg_catalog.current_database()))`;
+
+/**
+ * `holdfast store copy --move` gives the old backend an ID with this prefix. That backend then stops
+ * opening sessions, and no guard accepts its grants.
+ */
+export const MOVED_TO = 'moved-to-';

@@ -14,11 +14,9 @@ import { literal } from '../../database/postgres/literal.ts';
 import { hasSchema } from '../../database/postgres/setup.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
-import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
+import { MOVED_TO, PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import { isPostgres, isRedis } from '../stores.ts';
 
-/** The old backend's ID gets this prefix. It then opens no more sessions, and no guard accepts its grants. */
-const MOVED_TO = 'moved-to-';
 /** Longer than the default `idleTimeout`, after which PostgreSQL rolls back the transaction of a frozen process. */
 const WAIT_MS_MAX = 30_000;
 

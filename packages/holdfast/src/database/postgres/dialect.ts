@@ -9,6 +9,7 @@ import { otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { MOVED_TO } from '../../postgres/facts.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import type { DialectSource } from '../database.ts';
 import type { Connection, Dialect, DialectHost } from '../dialect.ts';
@@ -94,7 +95,7 @@ class PostgresDialect implements Dialect, Server {
     await this.#locks?.locate();
     const other = await this.#evaluate(call('find_other_backend', this.#namespace, backendId));
     if (!other) return;
-    if (!(await this.#keepsLocksOf(other))) throw otherBackendError(backendId, other);
+    if ((await this.#readOwnBackendId()) !== other) throw otherBackendError(backendId, other);
     throw new HoldfastError(
       'backend-mismatch',
       `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${backendId} yet. ` +
@@ -103,10 +104,14 @@ class PostgresDialect implements Dialect, Server {
     );
   }
 
-  async #keepsLocksOf(backendId: string): Promise<boolean> {
-    // The query fails if the schema is missing, or if this role has never been allowed to take locks there.
-    const own = await this.#evaluate('select backend_id from holdfast.meta').catch(() => {});
-    return own === backendId;
+  async hasMovedLocks(schema?: string): Promise<boolean> {
+    return (await this.#readOwnBackendId(schema))?.startsWith(MOVED_TO) ?? false;
+  }
+
+  async #readOwnBackendId(schema = 'holdfast'): Promise<ResultText> {
+    if (!(await this.hasBackend(schema))) return undefined;
+    // The query fails if this role has never been allowed to take locks there.
+    return await this.#evaluate(`select backend_id from "${schema}".meta`).catch(() => undefined);
   }
 
   async hasBackend(schema = 'holdfast'): Promise<boolean> {
