@@ -85,7 +85,7 @@ test('a call that needs an old peer says what to install', () => {
   const calls = uses.map(([, file, call]) => `(await import('./${file}.ts')).${call}`);
   expect(runBeside('0.0.1', calls, 'cjs')).toEqual(
     uses.map(([name]) =>
-      expect.stringMatching(`^unsupported .*found 0.0.1: npm install "${name}@`),
+      expect.stringMatching(`^unsupported .*found 0.0.1. To upgrade, run: npm install "${name}@`),
     ),
   );
 });

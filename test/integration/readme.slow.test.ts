@@ -27,7 +27,11 @@ async function setUp(page: string) {
   const redis = await startRedis();
   onTestFinished(() => redis.stop());
   return {
-    start: () => startProgram(cwd, { DATABASE_URL: postgres.url, REDIS_URL: redis.url }),
+    start: () =>
+      startProgram(cwd, {
+        DATABASE_URL: postgres.url,
+        REDIS_URL: `${redis.url}?backendId=shop-dev`,
+      }),
     query: async (sql: string) => (await postgres.psql(sql)).stdout,
   };
 }

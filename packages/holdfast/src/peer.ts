@@ -77,9 +77,11 @@ export async function importPeer<T>(name: string, purpose: string): Promise<T> {
     const module = await import(name).catch(() => import(/* webpackIgnore: true */ name));
     return module.default ?? module;
   } catch (cause) {
+    // If the package simply isn't installed, Node's message only adds our own file paths.
+    const detail = readVersion(name) ? ` The import failed with: ${errorMessage(cause)}` : '';
     throw new HoldfastError(
       'unsupported',
-      `Holdfast needs the package "${name}" for ${purpose}. Install it next to holdfast or your bundle (npm install ${name}). The import failed with: ${errorMessage(cause)}`,
+      `Holdfast needs the package "${name}" for ${purpose}. Install it next to holdfast or your bundle (npm install ${name}).${detail}`,
       { cause },
     );
   }

@@ -254,6 +254,9 @@ test.for(Object.keys(STORES) as StoreName[])(
     fix();
     await follow(doctor, 'jobs retry invoice --failed');
     await reach(holdfast, 'invoice', { 'in-doubt': 1 });
+    expect(await follow(reopened.out, 'response', '')).toEqual(
+      failed(EXIT.usage, 'on standard input'),
+    );
     const notJson = await follow(reopened.out, 'response', SECRET);
     expect([notJson.code, notJson.said.includes(SECRET)]).toEqual([EXIT.usage, false]);
     await follow(reopened.out, 'response', '"found"');
@@ -300,7 +303,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await (await connect(join(home, 'holdfast'))).close();
     expect((await holdfast('doctor')).out).not.toContain(home);
     expect(await holdfast('lock who seats')).toEqual(
-      failed(EXIT.unavailable, "doesn't store locks"),
+      failed(EXIT.unavailable, "isn't set up as a lock backend"),
     );
     expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
 

@@ -63,11 +63,8 @@ export async function openBackend(
       "This is an Upstash REST URL, which Holdfast can't use. Pass the database's rediss:// URL instead.",
     );
   if (!backend) {
-    const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
-    const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;
-    const advice = serverUrl
-      ? ` To connect to an etcd-compatible server, use ${serverUrl} instead.`
-      : '';
+    const serverUrl = scheme === 'unix' ? `etcd+${url}` : guessUrl(url);
+    const advice = serverUrl ? ` You probably want to use ${serverUrl} instead.` : '';
     throw invalidArgument(
       `No lock backend supports the URL ${JSON.stringify(withoutCredentials(url))}. Supported URL schemes: ${Object.keys(BACKENDS).join(', ')}.${advice}`,
     );
@@ -76,6 +73,14 @@ export async function openBackend(
   // `connect` passes its tracer and a signal to every backend, so always allow those options.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
   return await open(isPool(target) || isRedisClient(target) ? target : url, options, onRetry);
+}
+
+/** Guesses which backend an address such as `localhost:6379` refers to, going by its port. */
+function guessUrl(address: string): string | undefined {
+  const [, tls = '', server, port] =
+    /^(?:http(s?):\/\/)?([^/:]+(?::(\d+))?)\/?$/i.exec(address) ?? [];
+  if (port === '5432') return `postgres://${server}`;
+  return server && `${port === '6379' ? 'redis' : 'etcd'}${tls}://${server}`;
 }
 
 /**

@@ -54,7 +54,7 @@ function createDefaultLog(): Log {
     }
     if (hasWarned || isStandby || !(Number(waitedMs) >= LONG_WAIT_MS)) return;
     hasWarned = true;
-    const text = `${message} (To see every long wait, pass the \`log\` option to \`connect\`.)`;
+    const text = `${message} (To see every long wait, pass the \`log\` option to \`connect\` or \`createHoldfast\`.)`;
     warn(text);
   };
 }

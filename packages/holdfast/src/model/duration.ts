@@ -22,7 +22,7 @@ export function parseDuration(duration: Duration, what: string): number {
   const ms = typeof duration === 'number' ? duration : parseText(String(duration));
   if (ms !== undefined && Number.isFinite(ms) && ms >= 0) return ms;
   const expected = isText
-    ? 'a number with a unit, such as "500ms", "15s", "5m", or "1h"'
+    ? 'a number with a unit, such as "500ms", "15s", "5m", "1h", or "7d"'
     : 'milliseconds or a string such as "15s"';
   const got = isText ? JSON.stringify(duration) : duration;
   throw invalidArgument(`${what}: expected ${expected}, got ${got}`);

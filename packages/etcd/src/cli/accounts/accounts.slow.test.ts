@@ -145,7 +145,7 @@ test.each([
   ["Missing required argument 'role'", user, ['grant', 'ann']],
   ['Too many arguments', user, ['rm', 'ann', 'bob']],
   ['The role is empty', role, ['add', '']],
-  ['one of read, write, readwrite, not "all"', role, ['grant', 'orders', 'all', 'a']],
+  ['"all". Use one of read, write, readwrite', role, ['grant', 'orders', 'all', 'a']],
   ["can't contain a slash", tenant, ['add', 'a/b']],
 ])('wrong arguments get the message "%s"', async (text, command, args) => {
   const { run } = await serveMemory();

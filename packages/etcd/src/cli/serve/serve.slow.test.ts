@@ -263,7 +263,10 @@ describe('holdfast server run', () => {
   });
 
   test.each([
-    [['--store', 'etcd://127.0.0.1:1', '--quota-bytes', '5'], '--quota-bytes cannot be set here'],
+    [
+      ['--store', 'etcd://127.0.0.1:1', '--quota-bytes', '5'],
+      "--quota-bytes can't be used when --store points to etcd",
+    ],
     [['--store', 'memory:', '--request-bytes', '0'], "'0' is invalid. Expected a whole number"],
     [['--store', 'memory:', '--retain-revisions', 'all'], "'all' is invalid. Expected a whole"],
   ])('refuses %j', async (options, words) => {

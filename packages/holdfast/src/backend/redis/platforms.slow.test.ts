@@ -30,7 +30,7 @@ const SERVERS = [
   ...REDIS_PLATFORMS,
   restricted('no INFO', { without: 'INFO' }),
   restricted('no run_id', { changeInfo: `text = text:gsub('run_id', 'other')` }),
-  restricted('no EVAL', { without: 'EVAL EVALSHA' }, /EVAL.*enable it|must allow EVAL/),
+  restricted('no EVAL', { without: 'EVAL EVALSHA' }, /EVAL.*Enable it|must allow EVAL/),
 ];
 const WITHOUT_ID = ['Redis Cloud', 'Upstash', 'no INFO'];
 /** The `limited` user can run everything except `INFO`, even after a restart. */
@@ -79,7 +79,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       await expect(write(oldText)).rejects.toMatchObject({ code: 'stale-token' });
       await redlock.quit();
 
-      const risk = /two holders.*guards still reject/;
+      const risk = /two holders.*guards still reject/s;
       expect(warnings).toEqual(WITHOUT_ID.includes(name) ? [expect.stringMatching(risk)] : []);
       expect(warnings.join().includes('maxmemory-policy')).toBe(name === 'no INFO');
       const { code, out } = await runCommand(await loadProgram(['doctor']), [

@@ -1,5 +1,7 @@
 /** `holdfast effects`: lists and resolves the open effects in a guarded database. */
+
 import { text } from 'node:stream/consumers';
+import { invalidArgument } from '../../model/errors.ts';
 import type { EffectDetails, EffectReport } from '../../model/jobs.ts';
 import { adviseOnEffect, DECISIONS } from '../../operator/advice.ts';
 import { parseResolution, requireEffect, resolveEffect } from '../../operator/repairs.ts';
@@ -124,12 +126,17 @@ function explain(effect: EffectReport, stores: CommandStores): string[] {
       words: [id, action],
       flags: ['--version', version],
     });
-    return [DECISIONS[action], `  ${line}`];
+    const hint = action === 'response' ? ' (pass it as JSON on standard input)' : '';
+    return [DECISIONS[action] + hint, `  ${line}`];
   });
   return ['', `${id}: ${state}`, ...indent([adviseOnEffect(effect), ...choices])];
 }
 
-function readResponse(): Promise<string> {
+async function readResponse(): Promise<string> {
   if (process.stdin.isTTY) printMessage('holdfast: Type the response as JSON, then press Ctrl-D.');
-  return text(process.stdin);
+  const json = await text(process.stdin);
+  if (json.trim() !== '') return json;
+  throw invalidArgument(
+    'Pass the response as JSON on standard input, as in: echo null | holdfast effects resolve …',
+  );
 }

@@ -164,7 +164,7 @@ describe('holdfast run', () => {
     writeFileSync(path('plain'), 'true');
     writeFileSync(path('windows'), '#!/bin/sh\r\ntrue\r\n', { mode: 0o700 });
     const reasons = {
-      nosuch: 'nosuch was not found\n',
+      nosuch: 'nosuch was not found.\n',
       'echo hi': 'echo hi was not found. Pass the program and its arguments separately',
       './plain': './plain is not executable',
       './windows': './windows has a #! line whose interpreter was not found',

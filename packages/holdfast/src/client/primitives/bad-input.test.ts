@@ -133,6 +133,8 @@ it('names the options that exist', async () => {
 
 it.each([
   ['localhost:2379', 'etcd://localhost:2379'],
+  ['localhost:6379', 'redis://localhost:6379'],
+  ['localhost:5432', 'postgres://localhost:5432'],
   ['localhost', 'etcd://localhost'],
   ['10.0.0.2', 'etcd://10.0.0.2'],
   ['http://127.0.0.1:2379/', 'etcd://127.0.0.1:2379'],

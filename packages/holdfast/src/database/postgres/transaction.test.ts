@@ -946,6 +946,13 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     });
   });
 
+  it('explains that it needs a client when it gets a URL', async () => {
+    await expect(createHoldfast(url as never)).rejects.toMatchObject({
+      code: 'invalid-argument',
+      message: expect.stringContaining('new pg.Pool'),
+    });
+  });
+
   it("doesn't mistake a statement that outlasts `idleTimeout` for a dead connection", async () => {
     const clock = new ManualClock();
     await using timed = await createHoldfast(pool, { clock, idleTimeout: '1m' });

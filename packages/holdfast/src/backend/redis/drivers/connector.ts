@@ -72,7 +72,8 @@ async function loadDriver(): ReturnType<typeof ioredis.load> {
     return await nodeRedis.load().catch((second) => {
       throw new HoldfastError(
         'unsupported',
-        `Couldn't load either Redis driver (you only need one). ${errorMessage(first)}. Alternatively: ${errorMessage(second)}`,
+        `Couldn't load either Redis driver (you only need one). (1) ${errorMessage(first)} (2) ${errorMessage(second)}`,
+        { cause: first },
       );
     });
   }

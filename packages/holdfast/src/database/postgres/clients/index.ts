@@ -2,7 +2,7 @@
  * Detects the user's database client by duck typing, so that we don't have to import any clients.
  */
 
-import { HoldfastError } from '../../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import {
   findBridge,
@@ -38,6 +38,10 @@ export type TransactionOf<C> = C extends {
 
 /** Returns the driver for a client. Throws `unsupported` if the client isn't recognized. */
 export async function chooseDriver(client: Foreign): Promise<Driver> {
+  if (typeof client === 'string')
+    throw invalidArgument(
+      'Expected a database client, but got a string. To connect with a URL, pass new pg.Pool({ connectionString: url }).',
+    );
   const driver = client ? await recognize(client) : undefined;
   if (driver) return driver;
   throw new HoldfastError(
