@@ -8,4 +8,4 @@ const { server } = await guardProxy(`http://127.0.0.1:${REGISTRY_PORT}`, {
   marks: './marks',
   resource: 'release',
 });
-server.listen(Number(PORT), '127.0.0.1', () => console.log(`listens on ${PORT}`));
+server.listen(Number(PORT), '127.0.0.1', () => console.log(`listening on ${PORT}`));

@@ -8,4 +8,4 @@ const latest = new Map<string | undefined, string>();
 createServer(async (request, response) => {
   if (request.method === 'PUT') latest.set(request.url, await text(request));
   response.end(latest.get(request.url));
-}).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));
+}).listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

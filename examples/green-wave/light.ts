@@ -26,4 +26,4 @@ const { server } = await guardStream(lamps, {
   onNewer: 'abort',
   preamble: Buffer.from('red\n'),
 });
-server.listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));
+server.listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

@@ -59,7 +59,7 @@ const app = new Hono().post('/payments/:cents{[0-9]{1,8}}', async (c) => {
 });
 
 const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, () =>
-  console.log(`listens on http://127.0.0.1:${PORT}/`),
+  console.log(`listening on http://127.0.0.1:${PORT}/`),
 );
 
 process.once('SIGTERM', async () => {

@@ -14,4 +14,4 @@ createServer(async (request, response) => {
     console.log(`charges ${customer} (payment ${payments.size})`);
   }
   response.end(payments.get(key));
-}).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));
+}).listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

@@ -37,4 +37,4 @@ const { server } = await guardStream(disk, {
   onNewer: 'abort',
   preamble: NEXT_HOLDER,
 });
-server.listen(Number(PORT), '127.0.0.1', () => console.log(`listens on ${PORT}`));
+server.listen(Number(PORT), '127.0.0.1', () => console.log(`listening on ${PORT}`));

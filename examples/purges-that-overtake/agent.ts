@@ -15,4 +15,4 @@ const agent = await guardCache(`http://127.0.0.1:${ORIGIN_PORT}`, {
 const backend = createServer((request, response) => agent.serve(request, response));
 const purges = createServer((request, response) => agent.control(request, response));
 backend.listen(Number(BACKEND_PORT), '127.0.0.1');
-purges.listen(Number(PURGE_PORT), '127.0.0.1', () => console.log(`listens on ${PURGE_PORT}`));
+purges.listen(Number(PURGE_PORT), '127.0.0.1', () => console.log(`listening on ${PURGE_PORT}`));

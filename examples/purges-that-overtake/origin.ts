@@ -9,4 +9,4 @@ createServer(async (_request, response) => {
   if (!page) return response.writeHead(404, { 'cache-control': 'no-store' }).end();
   response.writeHead(200, { 'holdfast-token': page.token, 'cache-control': 'max-age=3600' });
   return response.end(page.text);
-}).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));
+}).listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

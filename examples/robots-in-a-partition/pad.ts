@@ -17,4 +17,4 @@ const { server } = await guardStream(coil, {
   delimiter: 10,
   onNewer: 'abort',
 });
-server.listen(Number(PAD_PORT), PAD_HOST, () => console.log(`listens on ${PAD_PORT}`));
+server.listen(Number(PAD_PORT), PAD_HOST, () => console.log(`listening on ${PAD_PORT}`));

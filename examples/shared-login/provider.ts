@@ -11,4 +11,4 @@ createServer(async (request, response) => {
   // A reused token may have been stolen, so revoke the login.
   valid = shown === valid ? randomUUID() : undefined;
   response.writeHead(valid ? 200 : 401).end(valid);
-}).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));
+}).listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

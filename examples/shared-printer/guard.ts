@@ -17,4 +17,4 @@ const { server } = await guardStream(printer, {
   resource: 'printer',
   delimiter: 10,
 });
-server.listen(Number(PORT), '127.0.0.1', () => console.log(`listens on ${PORT}`));
+server.listen(Number(PORT), '127.0.0.1', () => console.log(`listening on ${PORT}`));

@@ -25,4 +25,4 @@ const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
   return c.text(await guard.withFence(c.req.raw, work, { resource: 'list', response: c }));
 });
 
-serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listening on ${port}`));

@@ -22,4 +22,4 @@ const app = new Hono().post('/entries/:entry', async (c) => {
   return c.body(null, 204);
 });
 
-serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listening on ${port}`));

@@ -19,4 +19,4 @@ const app = new Hono().put('/accounts/:account/name/:name{[a-z]+}', async (c) =>
   }
 });
 
-serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listening on ${port}`));

@@ -31,4 +31,4 @@ app.put('/blocks/:height/:hash', async (c) => {
   return c.text(await guard.withFence(c.req.raw, work, { resource: 'validator', response: c }));
 });
 
-serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listening on ${port}`));

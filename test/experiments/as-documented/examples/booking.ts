@@ -32,7 +32,7 @@ export const story = defineStory({
       if (all.output.includes('PAUSED')) process.kill(await all.paused(), 'SIGCONT');
       await all.stop();
     });
-    const [, password = ''] = await all.printed(/password (\S+)(.*listens on){3}/s);
+    const [, password = ''] = await all.printed(/password (\S+)(.*listening on){3}/s);
     const browser = await chromium.launch({
       executablePath: locate('chromium')!,
       args: ['--no-sandbox'],

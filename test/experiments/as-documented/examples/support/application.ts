@@ -69,7 +69,7 @@ export class Application {
 
   async serve(...role: Role): Promise<Program> {
     const program = this.start(...role);
-    await program.printed(/listens on/);
+    await program.printed(/listening on/);
     return program;
   }
 
