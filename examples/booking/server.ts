@@ -69,7 +69,7 @@ app.post('/admin/report', async (c) => {
 });
 
 const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, () =>
-  console.log(`${REPLICA} listens on http://127.0.0.1:${PORT}/ (process ${process.pid})`),
+  console.log(`${REPLICA} is listening on http://127.0.0.1:${PORT}/ (process ${process.pid})`),
 );
 
 process.once('SIGTERM', async () => {
