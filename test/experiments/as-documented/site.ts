@@ -135,7 +135,7 @@ async function search(visit: Visit): Promise<boolean> {
     await page.locator(`.vp-doc.${route.replaceAll('/', '_')}`).waitFor();
   }
   await inspectLayout(visit, 'api');
-  return await page.getByRole('row', { name: /^idleTimeout.*Default: the TTL/ }).isVisible();
+  return await page.getByRole('row', { name: /^idleTimeout.*Defaults to the TTL/ }).isVisible();
 }
 
 async function searchForTerms({ page, faults }: Visit): Promise<boolean> {
