@@ -22,7 +22,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
   readonly atomicEnqueueMany = false;
   readonly #holdfast: Holdfast<Tx>;
   readonly #concurrency: number | undefined;
-  readonly #jobs: JobHandle<Tx, unknown, unknown, number>;
+  readonly #jobs: JobHandle<Tx, unknown>;
 
   constructor(holdfast: Holdfast<Tx>, { name = 'fedify', concurrency }: HoldfastQueueOptions = {}) {
     this.#holdfast = holdfast;
