@@ -614,8 +614,11 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       await expect(openHoldfast(orm)).rejects.toMatchObject({ code: 'unsupported' });
     });
 
-    it("rejects MikroORM if its Knex client can't destroy a broken connection", async () => {
+    it("rejects MikroORM if its Knex client can't destroy a broken connection", async ({
+      skip,
+    }) => {
       const orm: Opened = await openOrm(openMikroOrmContext);
+      skip(!orm.client.em.getKnex, "MikroORM 7 doesn't use Knex");
       const { client } = orm.client.em.getKnex();
       client.destroyRawConnection = undefined;
       onTestFinished(() => void delete client.destroyRawConnection);

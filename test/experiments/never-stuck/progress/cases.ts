@@ -29,13 +29,7 @@ const REDIS = ['redis', 'valkey'];
 const TWO_CONNECTIONS = ['postgres', ...REDIS];
 /** Longer than any backend trusts a silent connection. */
 const FROZEN_MS = 14_000;
-const STEPS = [
-  'after open',
-  'after lock request',
-  'after renew',
-  'before release',
-  'after release',
-];
+const STEPS = ['after open', 'after request', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
 
 /** The cases of a group run at the same time. */
@@ -193,12 +187,7 @@ async function kill(scene: Scene, step: string): Promise<number> {
 
 async function killWaiter(scene: Scene): Promise<number> {
   const release = await scene.hold();
-  const child = await scene.startWorker(
-    'killed',
-    scene.backend.url,
-    `${TTL_MS}`,
-    'after lock request',
-  );
+  const child = await scene.startWorker('killed', scene.backend.url, `${TTL_MS}`, 'after request');
   const { work } = await scene.enqueue(await scene.connect());
   await killProcess(child);
   await release();

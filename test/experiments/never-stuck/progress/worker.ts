@@ -26,7 +26,7 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
     send(`${grant.held ? 'held' : 'lost'} ${ran.join(' ')}`);
   },
 
-  /** Stops at a step such as `after lock request`, and waits there to be killed. */
+  /** Stops at a step such as `after request`, and waits there to be killed. */
   async killed(ttl, step) {
     const client = await open(ttl);
     const reach = async (point: string): Promise<void> => {

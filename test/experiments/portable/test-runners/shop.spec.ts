@@ -38,14 +38,14 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     test('a stale holder cannot book', async () => {
       const stale = await shop.locks.withLock('seats/7', String);
       await shop.book('7');
-      const late = shop.db.withFence(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
+      const late = shop.holdfast.withFence(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
         lock: 'seats/7',
       });
       await expect(late).rejects.toMatchObject({ code: 'stale-token' });
     });
 
     test('a nested booking is a deadlock', async () => {
-      const nested = shop.db.withLock('seats/7', async () => {
+      const nested = shop.holdfast.withLock('seats/7', async () => {
         await Promise.all([shop.book('7'), jest.advanceTimersByTimeAsync(11_000)]);
       });
       await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
@@ -59,7 +59,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     });
 
     test('a job runs, although another test has used its id', async () => {
-      await shop.db.defineJob<string>('sale').enqueueAndWait('7', { id: 'first' });
+      await shop.holdfast.defineJob<string>('sale').enqueueAndWait('7', { id: 'first' });
       expect(await shop.book('7')).toBe('taken');
     });
 
@@ -74,7 +74,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
   test('the application itself books', async () => {
     await start(process.env.DATABASE_URL);
     expect(await shop.book('7')).toBe('sold');
-    await shop.locks.withLock('seats/7', () => {}, { guards: [shop.db] });
+    await shop.locks.withLock('seats/7', () => {}, { guards: [shop.holdfast] });
   });
 });
 
