@@ -34,6 +34,7 @@ const EXPECTED_CODES: readonly string[] = [
 export const settings: Settings = JSON.parse(process.env.CHAOS_SETTINGS!);
 const { backendUrl, store, bankUrl, namespace, isGuarded, guardOptions } = settings;
 let command: Command = {};
+let isWritingUnguarded = false;
 const stopping = new AbortController();
 export const stopSignal = stopping.signal;
 process.on('message', (next: Command) => {
@@ -104,7 +105,7 @@ async function transfer(): Promise<void> {
       await holdfast.withFence(text, write, {
         lock: `${namespace}accounts/${source}`,
       });
-    else await bank.transaction(write);
+    else await writeUnguarded(write);
     report({ type: 'transfer', id });
   };
   await locks.withLock([`accounts/${source}`, `accounts/${target}`], work, {
@@ -112,7 +113,19 @@ async function transfer(): Promise<void> {
   });
 }
 
+async function writeUnguarded(write: (tx: unknown) => Promise<void>): Promise<void> {
+  isWritingUnguarded = true;
+  try {
+    await bank.transaction(write);
+  } finally {
+    isWritingUnguarded = false;
+  }
+}
+
 async function recordRun(tx: unknown, { scheduledAt }: ScheduledRun): Promise<void> {
+  // Without a guard, nothing would terminate a paused transfer's transaction. Its row locks would
+  // then stall the control before it could show any damage.
+  while (isWritingUnguarded) await pause(1);
   pauseIfAsked('run');
   await append(tx, 'run', scheduledAt.getTime() / 1_000);
   report({ type: 'run' });
