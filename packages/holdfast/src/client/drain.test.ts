@@ -125,3 +125,13 @@ test("a drain doesn't log anything if its callbacks finish in time", async () =>
   await finish(Promise.all([locks.withLock('a', work), locks.close({ drain: '30s' })]));
   expect(logged).toEqual([]);
 });
+
+test("a graceful shutdown finishes while Jest's fake timers have replaced `queueMicrotask`", async () => {
+  const locks = await connect('memory:');
+  const fake = vi.spyOn(globalThis, 'queueMicrotask').mockImplementation(() => {});
+  const closed = vi.fn();
+  void locks.close({ drain: '20s' }).then(closed);
+  // The drain starts synchronously, and other test files share this process.
+  fake.mockRestore();
+  await expect.poll(() => closed).toHaveBeenCalled();
+});

@@ -33,7 +33,8 @@ export class Drain {
   begin(): Promise<void> {
     const end = this.beginTask();
     this.#begun.abort(new HoldfastError('closed', 'The client is closing.'));
-    queueMicrotask(end);
+    // Avoid `queueMicrotask`, which Jest's fake timers replace.
+    void Promise.resolve().then(end);
     return this.#idle.promise;
   }
 
