@@ -16,6 +16,8 @@ export interface TcpProxy extends AsyncDisposable {
   silence(at?: number): void;
   /** The bytes that were sent into silenced connections. A full buffer stops the count. */
   readonly swallowedBytes: number;
+  /** New connections are refused while this many are open. There's no limit by default. */
+  connectionsMax: number;
   /**
    * Forwards the next `count` matching requests, and then closes their connections instead of
    * delivering the responses.
@@ -36,7 +38,7 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
   const select = (at?: number): Socket[] =>
     [...pairs].filter((_, index) => at === undefined || index === at).flat();
   const server = createServer({ noDelay: true }, (inbound) => {
-    if (proxy.target === undefined) {
+    if (proxy.target === undefined || pairs.size >= proxy.connectionsMax) {
       proxy.refused++;
       inbound.destroy();
       return;
@@ -83,6 +85,7 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
     get connections() {
       return pairs.size;
     },
+    connectionsMax: Number.POSITIVE_INFINITY,
     refused: 0,
     lostAnswers: 0,
     roundTrips: 0,

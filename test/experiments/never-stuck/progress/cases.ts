@@ -87,7 +87,9 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   await waiter.acquire(`${scene.name}-kept`);
   await eventually(() => proxy.connections === 2, 'both connections');
   await pause(300);
-  proxy.target = undefined;
+  // A client replaces its connection after a slow response, so refusing every new connection would
+  // turn this into a full outage on a busy machine.
+  proxy.connectionsMax = 1;
   proxy.cut(1);
   const ms = await handOver(scene, waiter);
   assert(proxy.refused > 0 && proxy.connections === 1, 'no connection was refused');
