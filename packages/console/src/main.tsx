@@ -48,7 +48,8 @@ function Frame(): JSX.Element {
   return (
     <div class="console" ref={trackWidth}>
       <Header />
-      <main key={`${place} ${login.value.count}`}>
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users need to scroll a page that has no links */}
+      <main key={`${place} ${login.value.count}`} tabIndex={0}>
         <Notices />
         {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
