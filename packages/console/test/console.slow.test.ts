@@ -423,7 +423,15 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByText('rejects A', { exact: true }).waitFor();
     });
 
-    test('a run is played, broken by hand, and shared by its address', async () => {
+    test('a run with injected faults looks the same when you open its URL again', async () => {
+      // The variants are measured in the background and appear one at a time, so wait for the last.
+      const readFinished = async (tab: Page): Promise<string | null> => {
+        const variants = await tab.getByLabel('Variant').locator('option').count();
+        await expect
+          .poll(() => tab.locator('.report').count(), { timeout: WAIT_MS })
+          .toBe(variants);
+        return await tab.locator('article').textContent();
+      };
       const page = await open('simulator/#/run?scenario=algorithms');
       await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByRole('button', { name: 'Stop' }).click();
@@ -442,10 +450,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.locator('li', { hasText: 'a partition cuts off members A and B' }).waitFor();
       await page.waitForURL(/partition.*at=2/);
       await page.getByText('is still waiting when the run stops').first().waitFor();
-      const shown = await page.locator('article').textContent();
+      const shown = await readFinished(page);
       const other = await open(`simulator/${new URL(page.url()).hash}`);
       await other.getByText('It replaces newer data').waitFor();
-      expect(await other.locator('article').textContent()).toBe(shown);
+      expect(await readFinished(other)).toBe(shown);
     });
 
     test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
