@@ -131,7 +131,10 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       const { url, redisUrl, old, open } = await setUp();
       const locks = `${redisUrl}?backendId=shop`;
       await old.close();
-      expect(await run(moveArguments(url, locks))).toMatchObject({ code: 0 });
+      const moved = await runCommand(copyCommand, ['--move', url, locks]);
+      expect(moved).toMatchObject({ code: 0, out: expect.stringContaining('the same URL') });
+      // Without its parameter, the URL wouldn't work.
+      expect(moved.out).not.toContain(redisUrl);
       const onRedis = await open({ locks });
       await onRedis.withLock('a', nothing);
       await onRedis.close();

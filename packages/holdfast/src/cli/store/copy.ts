@@ -6,7 +6,7 @@ import { countNoun } from '../../operator/advice.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
-import { describeStore, isRedis } from '../stores.ts';
+import { isRedis } from '../stores.ts';
 import { adviseBackendId, isServerStore, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
@@ -27,8 +27,8 @@ Use --move if one PostgreSQL database holds both your tables and your locks, and
 guard that protects your tables then accepts locks from the new backend and rejects all locks from the old one. It's
 safe to interrupt a move and run it again.
 
-After a copy to Redis, the command prints a parameter that your programs must add to their Redis URL. You don't need
-this parameter with --move.`)
+After a copy to Redis, the command prints a parameter that your programs must add to their Redis URL. After --move,
+they use the destination's URL exactly as you gave it to this command.`)
   .argument('<from>')
   .argument('<to>')
   .option('--move', "Make the source database's guard accept locks only from the destination")
@@ -45,7 +45,8 @@ this parameter with --move.`)
       const done = moved
         ? `Moved ${describeCounts({ records: moved.records, holders: moved.holders })}`
         : 'The locks have already moved';
-      const text = `${done}. Start your processes with ${describeStore(to)} as their lock backend.`;
+      // We can't print the URL, because it may contain secrets, and it might not work without them.
+      const text = `${done}. Start your processes with the destination as their lock backend. Use the same URL that you gave this command, including any parameters.`;
       printResult(json, text, moved ?? { records: 0, holders: 0 });
       return 0;
     }
