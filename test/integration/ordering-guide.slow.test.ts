@@ -18,9 +18,8 @@ import { type Postgres, postgresCommands, startPostgres } from '../support/serve
 import { eventually } from '../support/waiting.ts';
 
 const BLOCKS = findBlocks(readFileSync('docs/guides/delays-and-ordering.md', 'utf8'));
-const [SCHEMA, SETUP, REMINDER, WEBHOOKS, REINDEX, TIMER, CANCEL, SNOOZE, PAYMENT] = BLOCKS.map(
-  ({ code }) => code,
-);
+const [SCHEMA, SETUP, REMINDER, WEBHOOKS, DELIVERIES, REINDEX, TIMER, CANCEL, SNOOZE, PAYMENT] =
+  BLOCKS.map(({ code }) => code);
 const HOUR_MS = 3_600_000;
 const PATIENCE_MS = 30_000;
 
@@ -37,6 +36,7 @@ interface App {
   readonly payments: JobHandle<Tx, { orderId: string }>;
   signUp(tx: Tx, email: string): Promise<void>;
   receiveWebhook(event: { id: string; accountId: string; plan: string }): Promise<void>;
+  sendWebhook(tx: Tx, delivery: { url: string; event: { id: string } }): Promise<void>;
   saveDocument(tx: Tx, id: string, body: string): Promise<void>;
   resetTimer(tx: Tx, id: string, deadline: Date): Promise<void>;
   cancel(cartId: string): Promise<number>;
@@ -123,6 +123,21 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       expect(sendReminder.mock.calls).toEqual([['new@example.com', expect.any(String)]]);
     });
 
+    test('can be cancelled until it has been sent, and its ID stays taken', async () => {
+      const app = await open(REMINDER!, { sendReminder: async () => 'sent' });
+      const cancel = (id: string) => app.holdfast.jobs.cancel('reminder', id);
+      for (const email of ['cancelled@example.com', 'sent@example.com'])
+        await transact(app, (tx) => app.signUp(tx, email));
+      await cancel('signup/1');
+      await app.reminders.enqueue({ userId: 1 }, { id: 'signup/1', delay: '1h' });
+      expect(await app.reminders.get('signup/1')).toMatchObject({ state: 'cancelled' });
+
+      await app.holdfast.jobs.retry('reminder', 'signup/2');
+      await waitForJobs(app, 'completed', 1);
+      await expect(cancel('signup/2')).rejects.toMatchObject({ code: 'conflict' });
+      await expect(cancel('signup/3')).rejects.toMatchObject({ code: 'not-found' });
+    });
+
     async function countRemindersAfterRollback(change?: Change): Promise<number> {
       const app = await open(REMINDER!, {}, change);
       const failedSignup = transact(app, async (tx) => {
@@ -168,6 +183,33 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
 
     test('control: without the ordering key, the older event overwrites the newer one', async () => {
       expect(await findFinalPlan([', orderingKey: event.accountId', ''])).toBe('trial');
+    });
+  });
+
+  describe('outgoing webhooks', () => {
+    /** The receiver rejects the first four requests, which is one more than the default retries. */
+    async function listDelivered(change?: Change): Promise<string[]> {
+      const delivered: string[] = [];
+      let requests = 0;
+      const fetch = async (_url: string, { headers }: { headers: Record<string, string> }) => {
+        if (++requests <= 4) return new Response('', { status: 500 });
+        delivered.push(headers['webhook-id']!);
+        return new Response('');
+      };
+      const app = await open(DELIVERIES!, { fetch }, change);
+      await transact(app, async (tx) => {
+        for (const id of ['1', '2']) await app.sendWebhook(tx, { url: 'shop', event: { id } });
+      });
+      await eventually(() => delivered.includes('2'), 'the second event', 2 * PATIENCE_MS);
+      return delivered;
+    }
+
+    test('stay in order while the receiver is down', async () => {
+      expect(await listDelivered()).toEqual(['1', '2']);
+    }, 90_000);
+
+    test('control: with the default retries, the first event is skipped', async () => {
+      expect(await listDelivered(['retries: 84, ', ''])).toEqual(['2']);
     });
   });
 
