@@ -2,7 +2,7 @@
  * The old bot instance resumes while the new one is handling a message. The control also records
  * which messages it has finished.
  */
-import { provideBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
+import { buildBetterSqlite, provideBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
@@ -11,6 +11,7 @@ export const story = defineStory({
   needs: { 'g++': 'g++', make: 'make' },
   expected: { 'answers to "hello"': 1 },
   controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
+  prepare: buildBetterSqlite,
   async drive(app) {
     Object.assign(app.env, await provideBetterSqlite(app.path('addons')));
     const old = app.start('old', 'bot.ts', { pauseAt: { line: 'holdfast.effect' } });

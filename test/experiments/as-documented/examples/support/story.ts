@@ -29,6 +29,8 @@ interface Plot extends Omit<Story, 'run'> {
   readonly fault?: Edit;
   readonly expected: Results;
   readonly controls: readonly Control[];
+  /** Slow setup, such as compiling an addon, that shouldn't count toward the story's timeout. */
+  prepare?(): Promise<unknown>;
   /** It is not told which copy it drives. */
   drive(app: Application, context: Context): Promise<Results>;
 }
@@ -62,6 +64,7 @@ export function withoutGuard(file: string, guard: string, harm: Results): Contro
 }
 
 async function tell(plot: Plot, context: Context): Promise<Report> {
+  await plot.prepare?.();
   context.log('Running the example as written:');
   const results = await runCopy(plot, context, []);
   let ok = matches(results, plot.expected, context);
