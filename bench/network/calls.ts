@@ -89,7 +89,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
     rateMin: 0.8,
   },
   effect: {
-    title: 'effect without store on PostgreSQL',
+    title: 'effect on PostgreSQL with no `store` callback',
     servers: ['PostgreSQL'],
     ours: {
       open: guarded((holdfast) => () => holdfast.effect(randomUUID(), async () => 'done')),

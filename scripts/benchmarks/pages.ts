@@ -12,7 +12,7 @@ const METHOD = `Clients and servers share two virtual cores, so focus on the rat
 The results use these terms:
 
 - A *cycle* is acquiring and releasing a lock once.
-- \`8×1\` means eight processes with one lock each, and \`1×64\` means one process with 64 locks at a time.
+- Labels such as \`1×16\` show the number of processes and the concurrent calls in each one. \`1×16\` is one process making 16 calls at once, and \`8×1\` is eight processes making one call each.
 - A *lease* is a Holdfast lock that expires unless it's renewed.
 - A *lease row* is a handwritten baseline that locks with an upsert and unlocks with a delete. It's durable, but it has no fencing token or queue.`;
 

@@ -5,7 +5,7 @@ type Target = readonly [title: string, figure: string, bound: `${'≥' | '≤'} 
 
 const TARGETS: readonly Target[] = [
   [
-    'Job throughput (3,000 jobs, 16 at a time), relative to pg-boss with transactions (fenced)',
+    "Job throughput (3,000 jobs, 16 at a time), relative to pg-boss when both complete each job in the handler's transaction",
     'jobs/÷ pg-boss with transactions (fenced)',
     '≥ 2.5',
   ],
@@ -25,7 +25,7 @@ const TARGETS: readonly Target[] = [
     '≥ 0.4',
   ],
   [
-    'Job throughput on 100 keys with a backlog (100,000 jobs on one key and 100,000 delayed jobs), relative to no backlog',
+    'Job throughput on 100 ordering keys while 200,000 other jobs are waiting (half on one key and half delayed), relative to no backlog',
     'jobs/100 keys with a backlog ÷ 100 keys',
     '≥ 0.8',
   ],
