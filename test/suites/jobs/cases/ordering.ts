@@ -25,6 +25,7 @@ import { type Case, cases, fail, JOB, range, Stop, TAKE, until } from '../scene.
 const OTHER_KEY = { orderingKey: 'account/2' } as const;
 const LATER = { ...KEY, delay: '1h' } as const;
 const SWEEP = /"kind":"delete","table":"jobs"/;
+const POLL = /"columns":\["name","state","check_at"\]/;
 const CANCEL = /"set":\{"state":"cancelled"/;
 
 /** Returns a handler that records the ID of each job it starts, and then calls `work`. */
@@ -163,6 +164,24 @@ const ORDER_CASES = cases([], {
       await untilJob(second, 'completed');
     }
     assert.deepEqual(ran, [...'abcd']);
+  },
+  async "a job that fails passes its key on without waiting for the worker's next poll"({
+    holdfast,
+    own,
+    untilJob,
+  }) {
+    const stop = new Stop();
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait().then(fail), {
+      retries: 0,
+    });
+    await jobs.enqueueMany(keyed('ab'));
+    await stop.reached;
+    await untilDispatched(own);
+    const allowPolls = own.refuse(POLL);
+    await until('a refused poll', () => own.logs.some((line) => line.includes('was lost')));
+    stop.release();
+    await untilJob('b', 'completed');
+    allowPolls();
   },
   async 'more than 100 keys are handed out in one round'({ holdfast, own }) {
     const ids = range(110);
