@@ -102,6 +102,8 @@ export type Text = string | null | undefined;
  */
 export interface Texts {
   lock(key: string): Promise<Text>;
+  /** Locks the grant's high-water mark to evict older holders, if the adapter can evict them. */
+  evictOlder(grant: LockGrant, graceMs: number): Promise<unknown>;
   read(key: string): Promise<Text>;
   save(key: string, text: string): Promise<unknown>;
   list(after: string, limit: number): Promise<readonly (readonly [key: string, text: string])[]>;

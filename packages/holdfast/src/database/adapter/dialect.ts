@@ -6,7 +6,7 @@ import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable, otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import type { Database, DialectSource } from '../database.ts';
+import { type Database, type DialectSource, toTokenCheck } from '../database.ts';
 import type { Connection, Dialect, Limits } from '../dialect.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
@@ -117,14 +117,23 @@ class AdapterDialect<Tx> implements Dialect {
    */
   async #pin(grant: LockGrant, limits: Limits): Promise<void> {
     try {
-      this.#marks.backendId = await runStatements(
-        this.#database,
-        (texts) => pinBackendId(texts, grant.backendId!),
-        limits,
-      );
+      this.#marks.backendId =
+        (await runStatements(this.#database, readBackendId, limits)) ||
+        (await this.#pinFirst(grant, limits));
     } catch (error) {
       throw withOutcome(error, 'rejected');
     }
     ensureComparable({ backendId: this.#marks.backendId }, grant);
+  }
+
+  /**
+   * An older holder may be pinning the ID in the application's own transaction (see `raiseLate`).
+   * We evict that holder first, because if it's frozen, the ID's row would stay locked.
+   */
+  async #pinFirst(grant: LockGrant, limits: Limits): Promise<string> {
+    const database = this.#database;
+    const { graceMs } = toTokenCheck({ grants: [grant] }, limits.waitMs);
+    await runStatements(database, (texts) => texts.evictOlder(grant, graceMs), limits);
+    return await runStatements(database, (texts) => pinBackendId(texts, grant.backendId!), limits);
   }
 }

@@ -1,4 +1,5 @@
 /** A key-value view of an adapter's table within one transaction. */
+import { markKey } from '../../guard/marks/mark-text.ts';
 import type { Texts } from '../dialect.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 
@@ -9,6 +10,8 @@ export function createTexts<Tx>(
 ): Texts {
   return {
     lock: (key) => run((tx) => adapter.lockMark(tx, key)),
+    evictOlder: (grant, graceMs) =>
+      run(async (tx) => adapter.lockMarks?.(tx, [{ key: markKey(grant), grant }], graceMs)),
     read: (key) => run((tx) => adapter.readMark(tx, key)),
     save: (key, text) => run((tx) => adapter.saveMark(tx, key, text)),
     list: (after, limit) =>
