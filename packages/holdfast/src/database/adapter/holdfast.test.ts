@@ -335,6 +335,17 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
+  test('features that need the job tables say which databases support them', async () => {
+    const { holdfast } = await start();
+    const calls = [
+      holdfast.withIdempotencyKey('a', nothing),
+      holdfast.effect('a', nothing),
+      holdfast.jobs.list(),
+    ];
+    const error = { code: 'unsupported', message: expect.stringContaining('require PostgreSQL') };
+    await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(error)));
+  });
+
   test('unused marks are forgotten, and every guard still refuses their tokens', async () => {
     const { holdfast, open, countRows } = await start();
     const clock = new ManualClock();

@@ -194,6 +194,18 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
+    test("a successor ends a holder whose own transaction is the database's first to pin the backend ID", async () => {
+      const [old, next] = [await open(), await open()];
+      const stale = await locks.withLock('a', String);
+      const resume = await old.stall((work) =>
+        old.inOwnTransaction((tx) =>
+          old.holdfast.fence(stale, { tx, lock: 'a' }).then(() => work(tx)),
+        ),
+      );
+      await next.holdfast.withLock('a', next.add, SOON);
+      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+    });
+
     test('its record is no retryable write, with which the next commit of that session could conflict', async () => {
       const { holdfast, client } = await open();
       const numbers: unknown[] = [];

@@ -10,7 +10,7 @@ import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
 import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
 import {
@@ -951,6 +951,18 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       code: 'invalid-argument',
       message: expect.stringContaining('new pg.Pool'),
     });
+  });
+
+  it('knows that nothing was committed if a pause cost it the connection just before the commit', async () => {
+    const clock = new ManualClock();
+    await using timed = await createHoldfast(pool, { clock, idleTimeout: '1m' });
+    const call = timed.withFence(held('r', 5), async (tx) => {
+      const [{ pid }] = (await tx.query('select pg_backend_pid() as pid')).rows;
+      // Blocks the event loop, so neither the guard's timers nor the driver notice anything.
+      execFileSync(locate('psql')!, [url, '-c', `select pg_terminate_backend(${pid}, 10000)`]);
+      vi.spyOn(clock, 'now').mockReturnValue(clock.now() + 120_000);
+    });
+    await expect(call).rejects.toMatchObject({ outcome: 'rejected' });
   });
 
   it("doesn't mistake a statement that outlasts `idleTimeout` for a dead connection", async () => {
