@@ -41,8 +41,8 @@ export interface Dialect {
   hasMovedLocks?(schema?: string): Promise<boolean>;
   /** Creates the driver for one transaction. Nothing is sent until its `transact` is called. */
   createConnection(transaction: Transaction): Connection;
-  /** Runs before a grant's transaction, and records the grant's backend ID if that hasn't happened yet. */
-  pinBackendId?(grant: LockGrant, limits: Limits): Promise<void>;
+  /** Runs before a fenced transaction, and records the grants' backend ID if that hasn't happened yet. */
+  pinBackendId?(grants: readonly LockGrant[], limits: Limits): Promise<void>;
   /** Checks fencing tokens inside a transaction that the application started. */
   checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void>;
   /** Prunes unused high-water marks. Returns false if there are more to prune. */
@@ -102,8 +102,8 @@ export type Text = string | null | undefined;
  */
 export interface Texts {
   lock(key: string): Promise<Text>;
-  /** Locks the grant's high-water mark to evict older holders, if the adapter can evict them. */
-  evictOlder(grant: LockGrant, graceMs: number): Promise<unknown>;
+  /** Locks the grants' high-water marks to evict older holders, if the adapter can evict them. */
+  evictOlder(grants: readonly LockGrant[]): Promise<unknown>;
   read(key: string): Promise<Text>;
   save(key: string, text: string): Promise<unknown>;
   list(after: string, limit: number): Promise<readonly (readonly [key: string, text: string])[]>;

@@ -190,7 +190,7 @@ class Round {
   }
 
   /** Calls that share a row or a grant wait for each other in memory, because in the database each would use a connection. */
-  async #prepare([grant]: readonly LockGrant[]): Promise<void> {
+  async #prepare(grants: readonly LockGrant[]): Promise<void> {
     const { database, waitMs, signal } = this.#call;
     const { row, verifyGrants } = this.#request;
     if (row?.tag) {
@@ -202,10 +202,11 @@ class Round {
         timeoutError: () => waitError(name),
       });
     }
+    const [grant] = grants;
     if (!grant) return;
     if (verifyGrants && !grant.isReader)
       await this.#takeTurn(turnOfGrant(grant, this.#call.waitMs));
-    await database.dialect.pinBackendId?.(grant, { waitMs: this.#call.waitMs, signal });
+    await database.dialect.pinBackendId?.(grants, { waitMs: this.#call.waitMs, signal });
   }
 
   #takeTurn(request: TurnRequest): Promise<void> {

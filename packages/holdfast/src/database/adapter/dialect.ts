@@ -6,8 +6,8 @@ import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { ensureComparable, otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { type Database, type DialectSource, toTokenCheck } from '../database.ts';
-import type { Connection, Dialect, Limits } from '../dialect.ts';
+import type { Database, DialectSource } from '../database.ts';
+import type { Connection, Dialect, Limits, Texts } from '../dialect.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import type { BuiltInAdapter } from './built-in.ts';
 import { AdapterConnection, adapterError } from './connection.ts';
@@ -60,8 +60,8 @@ class AdapterDialect<Tx> implements Dialect {
     return new AdapterConnection(this.#adapter, this.#marks, transaction);
   }
 
-  async pinBackendId(grant: LockGrant, limits: Limits): Promise<void> {
-    if (this.#marks.needsPin(grant)) await this.#pin(grant, limits);
+  async pinBackendId(grants: readonly LockGrant[], limits: Limits): Promise<void> {
+    if (this.#marks.needsPin(grants[0]!)) await this.#pin(grants, limits);
   }
 
   async checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void> {
@@ -115,25 +115,22 @@ class AdapterDialect<Tx> implements Dialect {
    * Pins the backend ID in a short, separate transaction. Locking its row in the callback's
    * transaction would block the holders of every other lock.
    */
-  async #pin(grant: LockGrant, limits: Limits): Promise<void> {
+  async #pin(grants: readonly LockGrant[], limits: Limits): Promise<void> {
+    const database = this.#database;
+    const grant = grants[0]!;
+    async function pin(texts: Texts): Promise<string> {
+      await texts.evictOlder(grants);
+      return await pinBackendId(texts, grant.backendId!);
+    }
     try {
+      // The read gets its own transaction, because MySQL can only use a transaction's connection
+      // for eviction while that transaction is still empty.
       this.#marks.backendId =
-        (await runStatements(this.#database, readBackendId, limits)) ||
-        (await this.#pinFirst(grant, limits));
+        (await runStatements(database, readBackendId, limits)) ||
+        (await runStatements(database, pin, limits));
     } catch (error) {
       throw withOutcome(error, 'rejected');
     }
     ensureComparable({ backendId: this.#marks.backendId }, grant);
-  }
-
-  /**
-   * An older holder may be pinning the ID in the application's own transaction (see `raiseLate`).
-   * We evict that holder first, because if it's frozen, the ID's row would stay locked.
-   */
-  async #pinFirst(grant: LockGrant, limits: Limits): Promise<string> {
-    const database = this.#database;
-    const { graceMs } = toTokenCheck({ grants: [grant] }, limits.waitMs);
-    await runStatements(database, (texts) => texts.evictOlder(grant, graceMs), limits);
-    return await runStatements(database, (texts) => pinBackendId(texts, grant.backendId!), limits);
   }
 }

@@ -16,13 +16,19 @@ import { isTestBackendId } from '../../test-backend-id.ts';
 import type { DialectHost, Text, Texts } from '../dialect.ts';
 import type { TokenCheck } from '../transaction.ts';
 import type { BuiltInAdapter, WantedMark } from './built-in.ts';
-import { createTexts } from './texts.ts';
+import { createTexts, inKeyOrder } from './texts.ts';
 
 export const BACKEND_ID = 'backend-id';
 export const FLOOR = 'floor';
 const MARK_KEY = /^[0-9a-f]{64}$/;
 /** Limits how long a sweep keeps rows locked. */
 const PAGE_ROWS = 100;
+
+interface RaiseOptions {
+  readonly access: Access;
+  readonly isEager: boolean;
+  readonly shouldPin?: boolean;
+}
 
 export class Marks<Tx> {
   /** The pinned backend ID, once this process has seen it committed. */
@@ -57,13 +63,9 @@ export class Marks<Tx> {
    * Advances the marks in a transaction that's already underway. The backend ID is pinned in the
    * same transaction, because a separate one could end up waiting for it.
    */
-  async raiseLate(tx: Tx, tokenCheck: TokenCheck): Promise<void> {
-    const grant = tokenCheck.grants[0]!;
-    if (this.needsPin(grant)) {
-      const texts = createTexts(this.#adapter, (request) => request(tx));
-      ensureComparable({ backendId: await pinBackendId(texts, grant.backendId!) }, grant);
-    }
-    await this.#raise(tx, tokenCheck, { access: 'reusable', isEager: false });
+  raiseLate(tx: Tx, tokenCheck: TokenCheck): Promise<void> {
+    const shouldPin = this.needsPin(tokenCheck.grants[0]!);
+    return this.#raise(tx, tokenCheck, { access: 'reusable', isEager: false, shouldPin });
   }
 
   /** Whether this grant is the newest writer. */
@@ -75,7 +77,7 @@ export class Marks<Tx> {
   async #raise(
     tx: Tx,
     { grants, graceMs }: TokenCheck,
-    { access, isEager }: { readonly access: Access; readonly isEager: boolean },
+    { access, isEager, shouldPin }: RaiseOptions,
   ): Promise<void> {
     const verifier = this.#verifier;
     // If we're writing the mark anyway, always refresh its timestamp.
@@ -89,6 +91,7 @@ export class Marks<Tx> {
     // Take all the locks before the first read, because in some databases that read establishes the
     // snapshot.
     const stored = await this.#lock(tx, wanted, graceMs);
+    if (shouldPin) await this.#pin(tx, grants[0]!);
     if (isTestBackendId(grants[0]!.backendId)) return await this.#raiseForTest(tx, grants, access);
     const floor = wanted.every(({ key }) => stored.get(key))
       ? undefined
@@ -100,6 +103,11 @@ export class Marks<Tx> {
         changes.set(key, text);
     }
     await this.#save(tx, changes);
+  }
+
+  async #pin(tx: Tx, grant: LockGrant): Promise<void> {
+    const texts = createTexts(this.#adapter, (request) => request(tx));
+    ensureComparable({ backendId: await pinBackendId(texts, grant.backendId!) }, grant);
   }
 
   /**
@@ -116,14 +124,13 @@ export class Marks<Tx> {
     }
   }
 
-  /** Locks the marks in key order, so that two transactions can't deadlock on them. */
   async #lock(
     tx: Tx,
     wanted: readonly WantedMark[],
     graceMs: number,
   ): Promise<ReadonlyMap<string, Text>> {
     const adapter = this.#adapter;
-    const sorted = wanted.toSorted((a, b) => (a.key < b.key ? -1 : 1));
+    const sorted = inKeyOrder(wanted);
     if (adapter.lockMarks) return await adapter.lockMarks(tx, sorted, graceMs);
     const texts = new Map<string, Text>();
     for (const { key } of sorted) texts.set(key, await adapter.lockMark(tx, key));
@@ -152,7 +159,10 @@ export function readBackendId(texts: Texts): Promise<Text> {
   return texts.read(BACKEND_ID);
 }
 
-/** Pins this backend ID unless one is already pinned, and returns the pinned ID. */
+/**
+ * Pins this backend ID unless one is already pinned, and returns the pinned ID. Lock the grants'
+ * marks first. That evicts older holders, which may have frozen while they had the ID's row locked.
+ */
 export async function pinBackendId(texts: Texts, backendId: string): Promise<string> {
   const pinned = (await texts.read(BACKEND_ID)) ?? (await texts.lock(BACKEND_ID));
   if (!pinned) await texts.save(BACKEND_ID, backendId);

@@ -1,7 +1,7 @@
 /** A key-value view of an adapter's table within one transaction. */
 import { markKey } from '../../guard/marks/mark-text.ts';
 import type { Texts } from '../dialect.ts';
-import type { BuiltInAdapter } from './built-in.ts';
+import type { BuiltInAdapter, WantedMark } from './built-in.ts';
 
 /** Each request goes through `run`, which supplies the transaction. */
 export function createTexts<Tx>(
@@ -10,8 +10,11 @@ export function createTexts<Tx>(
 ): Texts {
   return {
     lock: (key) => run((tx) => adapter.lockMark(tx, key)),
-    evictOlder: (grant, graceMs) =>
-      run(async (tx) => adapter.lockMarks?.(tx, [{ key: markKey(grant), grant }], graceMs)),
+    evictOlder(grants) {
+      const wanted = inKeyOrder(grants.map((grant) => ({ key: markKey(grant), grant })));
+      // Don't ask for a grace period, because `withLock` would give up its leases before it's over.
+      return run(async (tx) => adapter.lockMarks?.(tx, wanted, 0));
+    },
     read: (key) => run((tx) => adapter.readMark(tx, key)),
     save: (key, text) => run((tx) => adapter.saveMark(tx, key, text)),
     list: (after, limit) =>
@@ -24,4 +27,9 @@ export function createTexts<Tx>(
         await adapter.deleteMark!(tx, key);
       }),
   };
+}
+
+/** Marks are always locked in key order, so that two transactions can't deadlock on them. */
+export function inKeyOrder(marks: readonly WantedMark[]): WantedMark[] {
+  return marks.toSorted((a, b) => (a.key < b.key ? -1 : 1));
 }

@@ -194,17 +194,23 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
-    test("a successor ends a holder whose own transaction is the database's first to pin the backend ID", async () => {
-      const [old, next] = [await open(), await open()];
-      const stale = await locks.withLock('a', String);
-      const resume = await old.stall((work) =>
-        old.inOwnTransaction((tx) =>
-          old.holdfast.fence(stale, { tx, lock: 'a' }).then(() => work(tx)),
-        ),
-      );
-      await next.holdfast.withLock('a', next.add, SOON);
-      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
-    });
+    test.each(['one lock', 'several locks', 'its own transaction'])(
+      "a successor with %s ends a holder whose own transaction is the database's first to pin the backend ID",
+      async (way) => {
+        const [old, next] = [await open(), await open()];
+        const fenced = async ({ holdfast, inOwnTransaction }: typeof old, work: typeof old.add) => {
+          const grant = await locks.withLock('b', String);
+          await inOwnTransaction((tx) =>
+            holdfast.fence(grant, { tx, lock: 'b' }).then(() => work(tx)),
+          );
+        };
+        const resume = await old.stall((work) => fenced(old, work));
+        const names = way === 'one lock' ? ['b'] : ['a', 'b'];
+        if (way === 'its own transaction') await fenced(next, next.add);
+        else await next.holdfast.withLock(names, (tx) => next.add(tx), SOON);
+        expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+      },
+    );
 
     test('its record is no retryable write, with which the next commit of that session could conflict', async () => {
       const { holdfast, client } = await open();

@@ -129,14 +129,19 @@ describe.skipIf(lacking)('a successor', () => {
     },
   );
 
-  it("ends a holder whose own transaction is the database's first to pin the backend ID", async () => {
-    const [holder, successor] = [await open(), await open()];
-    await admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
-    const { lock, old, next } = await takeGrants();
-    const finish = await holder.hold((work) => holder.fence(old, lock, work));
-    await successor.withFence(next, lock, successor.sell('next'));
-    expect([await finish(), await customers()]).toEqual([false, ['next']]);
-  });
+  it.each(['withFence', 'fence', 'withLock'] as const)(
+    "uses %s to end a holder whose own transaction is the database's first to pin the backend ID",
+    async (way) => {
+      const holder = await open();
+      const { holdfast, sell, ...successor } = await open('mysql2', way === 'fence' ? 2 : 1);
+      await admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
+      const { lock, old, next } = await takeGrants();
+      const finish = await holder.hold((work) => holder.fence(old, lock, work));
+      if (way !== 'withLock') await successor[way](next, lock, sell('next'));
+      else await holdfast.withLock(['!first', lock], sell('next'), { waitTimeout });
+      expect([await finish(), await customers()]).toEqual([false, ['next']]);
+    },
+  );
 
   it('ends a holder that has joined the lock', async () => {
     const pause = pauseWhen((text) => text.startsWith('commit') && hasRunCallback);
