@@ -16,7 +16,6 @@ import { tool } from './tool.mjs';
 import { PUBLISHED } from './workspaces.mjs';
 
 const DIRECTORY = join('.cache', 'bench');
-const PROTO = 'packages/etcd/src/wire/messages/proto';
 
 /** Resolves with the path of the compiled runner. */
 export async function compile() {
@@ -28,9 +27,8 @@ export async function compile() {
     if (/\.(mjs|json)$/.test(name))
       copyFileSync(join('scripts', name), join(DIRECTORY, 'scripts', name));
   }
-  for (const folder of [PROTO, join('scripts', 'no-services')]) {
-    cpSync(folder, join(DIRECTORY, folder), { recursive: true });
-  }
+  const noServices = join('scripts', 'no-services');
+  cpSync(noServices, join(DIRECTORY, noServices), { recursive: true });
   for (const one of PUBLISHED) linkPackage(one);
   return join(DIRECTORY, 'scripts', 'runner.js');
 }

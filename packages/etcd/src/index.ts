@@ -11,11 +11,6 @@ const VERSION = '1.0.0-rc.4';
 checkPackageVersion('@holdfast/etcd', VERSION);
 
 export const commandLine: EtcdCommandLine = {
-  commands: {
-    run: () => import('./cli/serve/serve.ts'),
-    user: () => import('./cli/accounts/user.ts'),
-    role: () => import('./cli/accounts/role.ts'),
-    tenant: () => import('./cli/accounts/tenant.ts'),
-  },
+  commands: {} as never,
   loadStores: () => import('./cli/stores.ts'),
 };

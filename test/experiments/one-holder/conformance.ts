@@ -9,7 +9,7 @@
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
 import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
-import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { openFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
 import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
 import type { Rule } from '../../../packages/etcd/test/kv/verdicts.ts';
 import { type BackendTarget, openBackend } from '../../../packages/holdfast/src/backend/open.ts';
@@ -128,7 +128,7 @@ function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendF
     ]);
   };
   return async () => {
-    const kv = faultyKv(await openMemoryKv(), { rules: [rule] });
+    const kv = faultyKv(await openFakeKv(), { rules: [rule] });
     const [backend, other] = [etcdBackend(kv), etcdBackend(kv)];
     const dispose = async (): Promise<void> =>
       void (await Promise.all([backend.close(), other.close()]));

@@ -6,7 +6,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
-import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { openFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
@@ -67,7 +67,7 @@ export class SimulatedWorld {
     const random = seededRandom(options.seed);
     const clock = new ManualClock();
     const kv =
-      options.backend === 'etcd' ? await openMemoryKv({ clock, random: random.fork() }) : undefined;
+      options.backend === 'etcd' ? await openFakeKv({ clock, random: random.fork() }) : undefined;
     return new SimulatedWorld(options, { clock, random }, kv);
   }
 

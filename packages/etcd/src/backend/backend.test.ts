@@ -17,7 +17,7 @@ import { LockClient } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import { fillAtNextWrite } from '../../test/kv/full-store.ts';
 import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openFakeKv } from '../../test/kv/fake-kv.ts';
 import { prefixRange } from '../kv/model/range.ts';
 import type { TxnRequest } from '../kv/model/transaction.ts';
 import { flattenTxn, mayWrite } from '../kv/model/txn-contents.ts';
@@ -46,7 +46,7 @@ const write = (key: string, value: string | null, version?: number): Operation =
 });
 
 async function setUp() {
-  const store = await openMemoryKv();
+  const store = await openFakeKv();
   const sent: TxnRequest[] = [];
   /** For the next transactions, in order. */
   const faults: Fault[] = [];
@@ -252,7 +252,7 @@ describe('a crowd of waiters in one session', () => {
 });
 
 test('a TTL that the store refuses fails with a code of the library', async () => {
-  await using backend = etcdBackend(await openMemoryKv());
+  await using backend = etcdBackend(await openFakeKv());
   const by = { holder: 'a', host: 'a', pid: 1 };
   await expect(backend.open({ by, life: 'ttl', namespace: '', ttlMs: 1e15 })).rejects.toMatchObject(
     {

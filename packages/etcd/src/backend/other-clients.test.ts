@@ -1,14 +1,14 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { withStore } from '../../../holdfast/src/testing/backend/test-store.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openFakeKv } from '../../test/kv/fake-kv.ts';
 import { leaseHex } from '../kv/model/lease.ts';
 import { prefixRange } from '../kv/model/range.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { etcdBackend } from './backend.ts';
 
 async function setUp() {
-  const kv = await openMemoryKv();
+  const kv = await openFakeKv();
   const backend = etcdBackend(kv);
   return {
     kv,

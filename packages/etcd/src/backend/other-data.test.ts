@@ -6,7 +6,7 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { LockClient, type LockClientOptions } from '../../../holdfast/src/client/client.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../kv/contract.ts';
-import { openMemoryKv } from '../kv/memory/kv.ts';
+import { openFakeKv } from '../../test/kv/fake-kv.ts';
 import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';
 import { etcdBackend } from './backend.ts';
 import { parseSessionId } from './data/keys.ts';
@@ -42,7 +42,7 @@ class CountingKv extends KvWrapper {
 }
 
 async function setUp(options: LockClientOptions = {}) {
-  const kv = new CountingKv(await openMemoryKv());
+  const kv = new CountingKv(await openFakeKv());
   const connect = (holder: string): LockClient => {
     const client = new LockClient(etcdBackend(kv), { ...options, holder });
     onTestFinished(() => client.close());

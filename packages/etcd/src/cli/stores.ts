@@ -8,13 +8,9 @@ import { systemClock } from 'holdfast/backend';
 import { httpsGet, isDirectory, pathOf } from 'holdfast/internal';
 import { etcdBackend } from '../backend/backend.ts';
 import type { Kv } from '../kv/contract.ts';
-import { type CopyOptions, copy } from '../kv/copy.ts';
 import { parseEtcdUrl } from '../kv/etcd/config.ts';
-import { EtcdKv } from '../kv/etcd/kv.ts';
-import { openFileKv } from '../kv/file/kv.ts';
-import { openKv } from '../kv/open.ts';
+import { open as openKv } from '../kv/etcd/open.ts';
 
-export { SERVER_FORMAT } from '../kv/file/format.ts';
 
 /** How long commands for operators wait for the answer of a server. */
 export const SERVER_MS_MAX = 120_000;
@@ -42,39 +38,6 @@ export async function openToCopy(url: string): Promise<Backend> {
     await kv.close();
     throw error;
   }
-}
-
-export async function copyKeys(from: string, to: string, options: CopyOptions) {
-  await using source = await openServerKv(from);
-  await using target = await openServerKv(to, true);
-  const { keys, leases } = await copy(source, target, options);
-  return { keys, leases };
-}
-
-export async function* backUp(url: string): AsyncGenerator<Uint8Array> {
-  if (isDirectory(url)) {
-    await using kv = await openFileKv(pathOf(url), { create: false }).catch(adviseUrl);
-    yield* kv.operator.backup();
-  } else {
-    await using kv = await EtcdKv.open(parseEtcdUrl(url));
-    yield* kv.snapshot();
-  }
-}
-
-function adviseUrl(error: unknown): never {
-  if (!HoldfastError.is(error, 'store-in-use')) throw error;
-  const text = `${error.message} To back up a running server, pass its etcd:// URL as --from instead.`;
-  throw new HoldfastError('store-in-use', text, error.details);
-}
-
-export async function rotateSigningKeys(url: string, options: { readonly discard: boolean }) {
-  await using kv = await openServerKv(url);
-  if (!kv.tokenSigner)
-    throw new HoldfastError(
-      'unsupported',
-      `${url} doesn't have signing keys. Use a Holdfast server's URL instead.`,
-    );
-  return await kv.tokenSigner.rotate(options);
 }
 
 export async function readHealth(url: string) {

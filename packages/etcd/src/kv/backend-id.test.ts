@@ -5,10 +5,10 @@ import { connect } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import { etcdBackend } from '../backend/backend.ts';
-import { openMemoryKv } from './memory/kv.ts';
+import { openFakeKv } from '../../test/kv/fake-kv.ts';
 
 it('a client that may not read the name gets grants without it, and a warning', async () => {
-  await using kv = await openMemoryKv();
+  await using kv = await openFakeKv();
   const refusing = Object.assign(new KvWrapper(kv), {
     backendId: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });

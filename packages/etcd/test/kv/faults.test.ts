@@ -5,7 +5,7 @@ import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { PausableClock } from '../../../holdfast/src/testing/pausable-clock.ts';
 import type { Kv } from '../../src/kv/contract.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { openFakeKv } from './fake-kv.ts';
 import type { TxnRequest } from '../../src/kv/model/transaction.ts';
 import { type FaultyKv, faultyKv } from './faults.ts';
 import {
@@ -33,7 +33,7 @@ let kv: FaultyKv;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  inner = await openMemoryKv({ clock, random: seededRandom(1) });
+  inner = await openFakeKv({ clock, random: seededRandom(1) });
   kv = faultyKv(inner, { clock, random: seededRandom(2) });
 });
 afterEach(() => kv.close());

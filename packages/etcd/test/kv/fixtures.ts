@@ -6,14 +6,14 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { openFileKv } from '../../src/kv/file/kv.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { openFakeKv } from './fake-kv.ts';
 import type { OpenKvFixture } from './conformance/suite.ts';
 
 const PREFIX = utf8('test/');
 
 export const openMemory: OpenKvFixture = async ({ quotaBytes = 0 }) => {
   const clock = new ManualClock();
-  const kv = await openMemoryKv({ clock, random: seededRandom(1), quotaBytes });
+  const kv = await openFakeKv({ clock, random: seededRandom(1), quotaBytes });
   return { kv, clock, prefix: PREFIX, dispose: () => kv.close() };
 };
 

@@ -1,7 +1,7 @@
 /** Tests epoch-checked transactions on an in-memory store with etcd's data model and limits. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
-import { openMemoryKv } from '../../memory/kv.ts';
+import { openFakeKv } from '../../../../test/kv/fake-kv.ts';
 import { EPOCH_KEY } from '../../model/own-keys.ts';
 import type { Compare, Operation, TxnRequest } from '../../model/transaction.ts';
 import { compareEpoch } from './comparison.ts';
@@ -23,7 +23,7 @@ describe.each([
 
   /** Returns the answer for the caller, and the number of keys that the transaction has written. */
   async function run(txn: TxnRequest, knownNumber: string) {
-    const kv = await openMemoryKv({ operationsMax: OPERATIONS_MAX });
+    const kv = await openFakeKv({ operationsMax: OPERATIONS_MAX });
     onTestFinished(() => kv.close());
     await kv.txn({ success: [{ type: 'put', key: EPOCH_KEY, value: utf8('2') }] });
     const epochNumber: Compare = {

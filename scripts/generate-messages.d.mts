@@ -1,1 +1,0 @@
-export function generateAll(): Map<string, string>;
