@@ -15,18 +15,18 @@ import { loadProgram } from '../../packages/holdfast/src/cli/program.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import { waitUntilStored } from '../support/schedules.ts';
 import { installed } from '../support/servers/daemon.ts';
-import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
+import { type Etcd, startEtcd } from '../support/servers/etcd.ts';
+import { MAIN } from '../support/servers/holdfast.ts';
 import { startRedis } from '../support/servers/redis.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
 /** Each command of these groups has its own examples. */
-const GROUPS = ['lock', 'server', 'store', 'kv'];
+const GROUPS = ['lock', 'store', 'kv'];
 /** They run until they are stopped, or need what only their own tests have. */
 const TESTED_ELSEWHERE = [
   'migrate',
-  'server run',
   'console',
   'api',
   'guard',
@@ -50,17 +50,6 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
   'lock token': ['holdfast lock take nightly', 'grant=$(holdfast lock take printer)'],
   'kv get': ['holdfast kv put config/theme dark'],
   'kv del': ['holdfast kv put config/theme dark', 'holdfast kv put config/size 3'],
-  'server user': [
-    'holdfast server role add orders',
-    'holdfast server role add root',
-    'holdfast server user add root < password-file',
-    'holdfast server user grant root root',
-  ],
-  'server role': ['holdfast server role rm orders'],
-  // Without access control, the server does not know the tenant of a caller.
-  'store copy': ['holdfast server user auth-enable'],
-  'store advance': ['holdfast server user auth-disable'],
-  'store restore': ['holdfast store backup locks.backup --from ./locks'],
 };
 
 /** Examples that cannot succeed here: a token that exists only in the help, and addresses of the network. */
@@ -72,7 +61,9 @@ const DATABASE_SCHEDULES = ['cron history', 'cron run', 'cron pause', 'cron resu
 const ENDLESS = ["cron '", 'cron --file'];
 
 let home = '';
-let server: Serving;
+let etcd: Etcd | undefined;
+/** The backend for the examples. It's a directory if etcd isn't installed. */
+let url = '';
 let program: LockClient;
 const cwd = process.cwd();
 let cli: Command;
@@ -94,20 +85,19 @@ beforeAll(async () => {
     chmodSync(join(home, name), 0o755);
   }
   await (await connect(join(home, 'locks'))).close();
-  server = await serving(['--store', 'memory:']);
-  program = await connect(`etcd://127.0.0.1:${server.port}`, { log: () => {} });
+  etcd = installed('etcd') ? await startEtcd() : undefined;
+  url = etcd ? `etcd://127.0.0.1:${etcd.port}` : join(home, 'shared');
+  program = await connect(url, { log: () => {} });
   program.schedule('billing', '0 0 1 1 *', () => {});
   await waitUntilStored(program, 'billing');
-  vi.stubEnv('HOLDFAST_URL', `etcd://root@127.0.0.1:${server.port}`);
-  // Instead of a file, a command reads its name.
-  vi.stubEnv('HOLDFAST_PASSWORD', 'password-file');
+  vi.stubEnv('HOLDFAST_URL', url);
   process.chdir(home);
 });
 afterAll(async () => {
   process.chdir(cwd);
   vi.unstubAllEnvs();
   await program?.close();
-  server?.child.kill('SIGKILL');
+  await etcd?.stop();
   rmSync(home, { recursive: true, force: true });
 });
 
@@ -175,7 +165,6 @@ test('each command that prints data can print JSON', () => {
     'run',
     'lead',
     'migrate',
-    'server run',
     'console',
     'api',
     'guard',
@@ -202,7 +191,7 @@ test('the examples in the help work', async () => {
       const local = example
         .replace('./locks etcd://10.0.0.1:2379', './locks ./copied')
         .replace('redis://10.0.0.1', redis?.url ?? 'memory:');
-      await run(name, local.replace(/(10|127)\.0\.0\.1:2379/, `127.0.0.1:${server.port}`));
+      await run(name, local.replace('etcd://10.0.0.1:2379', url));
     }
     // Its changes would disturb `copy`.
     if (name === 'cron') await program.close();

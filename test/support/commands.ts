@@ -1,16 +1,12 @@
-/** Runs CLI commands inside the test process, against an in-memory server. */
+/** Runs CLI commands inside the test process. */
 import { Readable } from 'node:stream';
 import { expect, onTestFinished, vi } from 'vitest';
-import { etcdBackend } from '../../packages/etcd/src/backend/backend.ts';
-import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
-import { openKv } from '../../packages/etcd/src/kv/open.ts';
-import { serve } from '../../packages/etcd/src/server/serve.ts';
-import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 import { escapeControls } from '../../packages/holdfast/src/base/text.ts';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { exitCodeOf } from '../../packages/holdfast/src/cli/exit-codes.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
+import { temporaryDirectory } from './directory.ts';
 
 export interface Output {
   readonly code: number;
@@ -72,37 +68,25 @@ export async function runCommand(
   }
 }
 
-export interface MemoryServer {
+export interface TestStore {
   readonly url: string;
-  readonly kv: Kv;
-  /** Runs a command with the `--url` of this server. */
+  /** Runs a command with this store as its `--url`. */
   run(command: Command, ...args: string[]): Promise<Output>;
   connectAs(holder: string): Promise<LockClient>;
 }
 
-/** The server and its clients end with the test. */
-export async function serveMemory(): Promise<MemoryServer> {
-  const kv = await openKv('memory:');
-  // Without a compaction, each `status` of a client waits half a second for the report of one.
-  const key = utf8('compacted');
-  await kv.txn({ success: [{ type: 'put', key, value: key }] });
-  await kv.compact((await kv.txn({ success: [{ type: 'delete', key }] })).header.revision);
-  const server = await serve({ kv, listen: { port: 0 } });
-  const clients: LockClient[] = [];
-  onTestFinished(async () => {
-    await Promise.all(clients.map((client) => client.close()));
-    await server.close();
-    await kv.close();
-  });
-  const url = `etcd://127.0.0.1:${server.port}`;
+/** Opens a store, in a temporary directory by default. Its clients close when the test ends. */
+export async function openTestStore(url: string = temporaryDirectory()): Promise<TestStore> {
+  const connectAs = async (holder: string): Promise<LockClient> => {
+    const client = await connect(url, { holder, ttl: '10m', log: () => {} });
+    onTestFinished(() => client.close());
+    return client;
+  };
+  // The first client owns a directory, so commands don't have to load the store each time.
+  await connectAs('owner');
   return {
     url,
-    kv,
     run: (command, ...args) => runCommand(command, [...args, '--url', url]),
-    async connectAs(holder) {
-      const client = await connect(etcdBackend(kv), { holder, ttl: '10m', log: () => {} });
-      clients.push(client);
-      return client;
-    },
+    connectAs,
   };
 }

@@ -15,6 +15,6 @@ const VERSION = '1.0.0-rc.4';
 checkPackageVersion('@holdfast/byzantine', VERSION);
 
 /** The `holdfast witness` commands, which the `holdfast` CLI loads on demand. @internal */
-export const commandLine: CommandLine<'@holdfast/byzantine'> = {
-  commands: { witness: () => import('./cli/witness.ts') },
+export const commandLine: CommandLine = {
+  loadWitness: () => import('./cli/witness.ts'),
 };

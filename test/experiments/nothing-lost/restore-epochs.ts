@@ -15,9 +15,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { restore } from '../../../packages/holdfast/src/backend/directory/maintenance.ts';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
-import { restore } from '../../../packages/holdfast/src/cli/store/formats.ts';
 import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import type { Experiment, Report } from '../../../scripts/experiment.ts';
 import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';

@@ -2,7 +2,7 @@
 
 import { type ChildProcess, type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect, createServer as createTcpServer } from 'node:net';
 import { networkInterfaces, tmpdir } from 'node:os';
@@ -10,10 +10,6 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { openKv } from '../../../packages/etcd/src/kv/open.ts';
-import { AuthService } from '../../../packages/etcd/src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
-import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { connect as connectTo } from '../../../packages/holdfast/src/client/client.ts';
 import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
 import { MAIN } from '../../support/servers/holdfast.ts';
@@ -92,7 +88,7 @@ const data = (): string => `file:${join(directory, 'data')}`;
 test.each(['--help', '-h'])(
   'a command with %s shows how to use it, and does not run',
   async (flag) => {
-    const { code, out } = await start('server', 'run', flag).done;
+    const { code, out } = await start('api', flag).done;
     expect(code).toBe(0);
     expect(out).toContain('--listen');
   },
@@ -102,108 +98,30 @@ test.each(['--version', '-v'])('%s prints the version of the package', async (fl
   expect(await start(flag).done).toEqual({ code: 0, out: `${VERSION}\n` });
 });
 
-test('without arguments it shows the commands, and starts no server', async () => {
+test('without arguments it shows the commands', async () => {
   const { code, out } = await start().done;
   expect(code).toBe(0);
-  expect(out).toMatch(/Stable commands:\n {2}run .*Experimental commands.*\n {2}server /s);
+  expect(out).toMatch(/Stable commands:\n {2}run .*Experimental commands.*\n {2}kv /s);
 });
 
-describe('holdfast store backup, restore and verify', () => {
-  test('a backup of a running server is restored, and verified', async () => {
-    const server = start('server', 'run', '--store', data(), '--listen', '127.0.0.1:0');
-    const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
-    const put = { key: btoa('k'), value: btoa('v') };
-    await fetch(`http://127.0.0.1:${port}/v3/kv/put`, {
-      method: 'POST',
-      body: JSON.stringify(put),
-    });
-    const file = join(directory, 'backup');
-    const saved = await start('store', 'backup', file, '--from', `etcd://127.0.0.1:${port}`).done;
-    expect(saved.code).toBe(0);
-    const target = join(directory, 'my copy');
-    const restored = await start('store', 'restore', file, pathToFileURL(target).href).done;
-    expect(restored).toMatchObject({
-      code: 0,
-      out: expect.stringMatching(/3 records, revision \d{14}/),
-    });
-    expect((await start('store', 'verify', target).done).out).toContain('intact');
-    expect((await start('store', 'verify', join(directory, 'nothing')).done).code).toBe(69);
+test('a store that is in use can be backed up, restored, and verified', async () => {
+  await using locks = await connectTo(data());
+  await locks.cell('config').update(() => 'kept');
+  const file = join(directory, 'backup');
+  expect((await start('store', 'backup', file, '--from', data()).done).code).toBe(0);
+  const target = join(directory, 'my copy');
+  const restored = await start('store', 'restore', file, pathToFileURL(target).href).done;
+  expect(restored).toMatchObject({
+    code: 0,
+    out: expect.stringMatching(/\d records, revision \d{14}/),
   });
+  expect((await start('store', 'verify', target).done).out).toContain('intact');
+  expect((await start('store', 'verify', join(directory, 'nothing')).done).code).toBe(69);
 });
 
-test.skipIf(process.platform !== 'linux')(
-  'idle connections leave file descriptors for the store',
-  async () => {
-    const command = [MAIN, 'server', 'run', '--store', data(), '--listen', '127.0.0.1:0'];
-    const limited = ['-c', 'ulimit -n 200; exec "$0" "$@"', process.execPath, ...command];
-    const server = follow(spawn('sh', limited, { stdio: ['ignore', 'pipe', 'pipe'] }));
-    const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
-    const locks = await connectTo(`etcd://127.0.0.1:${port}`);
-    const idle = Array.from({ length: 250 }, () => connect(Number(port), '127.0.0.1'));
-    await Promise.all(idle.map((socket) => once(socket, 'connect')));
-    for (const socket of idle) socket.on('error', () => {}).resume();
-    // The kernel completes a connection before the server accepts it. Only a full server closes some.
-    await eventually(
-      () => idle.filter((socket) => socket.destroyed).length >= 50,
-      'closed connections',
-    );
-    await locks.withLock('x', () => {});
-    const open = readdirSync(`/proc/${server.child.pid}/fd`).length;
-    expect(open).toBeGreaterThan(100);
-    expect(open).toBeLessThan(190);
-    for (const socket of idle) socket.destroy();
-    await locks.close();
-  },
-);
-
-test('a tenant can be counted, exported, imported under another name, and deleted', async () => {
-  const server = start('server', 'run', '--store', 'memory:', '--listen', '127.0.0.1:0');
-  const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
-  const root = new GrpcClient({ port: Number(port) });
-  const password = 'a-secret-4711';
-  const everything = { key: utf8('\0'), rangeEnd: utf8('\0') };
-  await root.unary(AuthService.RoleAdd, { name: 'all' });
-  const perm = { permType: 2, ...everything };
-  await root.unary(AuthService.RoleGrantPermission, { name: 'all', perm });
-  for (const name of ['root', 'acme/admin', 'copy/admin']) {
-    await root.unary(AuthService.UserAdd, { name, password });
-    await root.unary(AuthService.UserGrantRole, {
-      user: name,
-      role: name === 'root' ? 'root' : 'all',
-    });
-  }
-  await root.unary(AuthService.AuthEnable, {});
-  root.destroy();
-  const urlOf = (tenant: string): string =>
-    `etcd://${tenant}%2Fadmin:${password}@127.0.0.1:${port}`;
-  // The machine may be busy.
-  const patience = { callTimeout: 120_000 };
-  const acme = await connectTo(urlOf('acme'), { waitTimeout: '2m', backend: patience });
-  await acme.cell('config').compareAndSet(0, 'kept');
-  await acme.close();
-  const copied = { code: 0, out: expect.stringContaining('Copied') };
-  const refused = await start('store', 'copy', urlOf('acme'), data()).done;
-  expect(refused).toMatchObject({ code: 64, out: expect.stringContaining('HOLDFAST_PASSWORD') });
-  const nameOf = (tenant: string): string => urlOf(tenant).replace(`:${password}`, '');
-  vi.stubEnv('HOLDFAST_PASSWORD', password);
-  expect(await start('store', 'copy', nameOf('acme'), data()).done).toMatchObject(copied);
-  // The server's tokens must be above those of the copy.
-  const { out } = await start('store', 'copy', data(), nameOf('copy')).done;
-  const advice = /store advance --above \d+/.exec(out)![0].split(' ');
-  expect((await start(...advice, '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
-  expect(await start('store', 'copy', data(), nameOf('copy')).done).toMatchObject(copied);
-  vi.unstubAllEnvs();
-  const values: string[] = [];
-  for (const tenant of ['acme', 'copy']) {
-    const kv = await openKv(urlOf(tenant), patience);
-    const range = { key: everything.key, end: everything.rangeEnd };
-    if (tenant === 'acme') await kv.txn({ success: [{ type: 'delete', ...range }] });
-    const { kvs } = await kv.range(range);
-    expect((await kv.range({ ...range, countOnly: true })).count).toBe(kvs.length);
-    values.push(...kvs.filter(({ key }) => text(key) === 'config').map(({ value }) => text(value)));
-    await kv.close();
-  }
-  expect(values).toEqual(['kept']);
+test('a password in an argument is rejected, because other users could see it', async () => {
+  const { done } = start('store', 'copy', 'etcd://ann:secret@127.0.0.1:1', data());
+  expect(await done).toMatchObject({ code: 64, out: expect.stringContaining('HOLDFAST_PASSWORD') });
 });
 
 test('holdfast cron serves metrics of its schedules', async () => {
@@ -401,6 +319,6 @@ test('a missing store is neither copied nor created', async () => {
 test('an unknown command is refused, help lists the commands', async () => {
   expect((await start('bogus').done).code).toBe(64);
   expect((await start('--help').done).out).toMatch(
-    /Stable commands:\n {2}run .*Experimental commands.*\n {2}server /s,
+    /Stable commands:\n {2}run .*Experimental commands.*\n {2}kv /s,
   );
 });

@@ -5,8 +5,7 @@
 
 import { execFile } from 'node:child_process';
 import { expect, onTestFinished, test } from 'vitest';
-import { logger } from '../../../packages/etcd/src/cli/log/log.ts';
-import { serveMemory } from '../../support/commands.ts';
+import { openTestStore } from '../../support/commands.ts';
 import { runOnce } from '../../support/schedules.ts';
 import { MAIN } from '../../support/servers/holdfast.ts';
 
@@ -15,12 +14,12 @@ const NAME = 'a\x1b[2J\r\x07\x7f\x9b\u2028\u2029\u202e\u2066\nforged';
 const CONTROLS = /[^\P{Cc}\n\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]|^forged/mu;
 
 async function start() {
-  const server = await serveMemory();
-  const locks = await server.connectAs(NAME);
+  const store = await openTestStore();
+  const locks = await store.connectAs(NAME);
   await locks.acquire(NAME);
   await locks.cell(NAME).update(() => NAME);
   await runOnce(locks, `${NAME}-schedule`, () => Promise.reject(new Error(NAME)));
-  const env = { ...process.env, HOLDFAST_URL: server.url };
+  const env = { ...process.env, HOLDFAST_URL: store.url };
   return (...args: string[]) =>
     new Promise<string>((resolve) => {
       const child = execFile(process.execPath, [MAIN, ...args], { env }, (_, out, said) =>
@@ -54,12 +53,4 @@ test('programs still get the exact name from JSON, and the exact value through a
   expect(await run('kv', 'get', NAME)).toBe(
     JSON.parse(await run('kv', 'get', NAME, '--json')).value,
   );
-});
-
-test('control characters are escaped in the log of a server', () => {
-  let written = '';
-  const out = { on: () => {}, writableLength: 0, write: (line: string) => (written += line) };
-  logger(out as unknown as NodeJS.WriteStream).log('warn', NAME, { user: NAME });
-  expect(written).not.toMatch(CONTROLS);
-  expect(JSON.parse(written)).toMatchObject({ msg: NAME, user: NAME });
 });

@@ -1,4 +1,4 @@
-/** Runs `holdfast server run` in a separate process, for tests that need a real process. */
+/** Runs the `holdfast` CLI in a separate process, for tests that need a real process. */
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -45,18 +45,4 @@ export async function waitForOutput(run: Run, pattern: RegExp): Promise<RegExpEx
     if (run.child.exitCode !== null) throw new Error(run.stderr());
     await Promise.race([once(run.child.stderr!, 'data'), run.ended]);
   }
-}
-
-export interface Serving extends Run {
-  readonly port: number;
-}
-
-/** Starts a server and resolves when it is ready. */
-export async function serving(
-  args: readonly string[],
-  nodeArgs: readonly string[] = [],
-): Promise<Serving> {
-  const run = holdfast(['server', 'run', '--listen', '0', ...args], 'pipe', nodeArgs);
-  const [, port] = await waitForOutput(run, /"url":"https?:\/\/127\.0\.0\.1:(\d+)"/);
-  return { ...run, port: Number(port) };
 }

@@ -8,12 +8,10 @@ import { hostAndPort } from './address.ts';
 import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
-import { command as signingKeys } from './guards/signing-keys.ts';
 import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 
 test.each([
-  ['--server', signingKeys, ['--server', 'etcd://127.0.0.1:1']],
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
 ])('%s of another verb is rejected', async (option, command, args) => {
@@ -42,8 +40,8 @@ test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
   },
 );
 
-test.each([[signingKeys], [guard]])('an unknown verb is rejected', async (command) => {
-  await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
+test('an unknown verb is rejected', async () => {
+  await expect(guard.run(['htp'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
 test.each([
@@ -76,11 +74,11 @@ test.each([
   ['who a', 'Did you mean holdfast lock who?'],
   ['help backup', 'Did you mean holdfast store backup?'],
   ['verify', 'holdfast store verify or holdfast witness verify'],
-  ['serve', 'Did you mean server?'],
+  ['stor', 'Did you mean store?'],
   ['lock ls', 'use holdfast ls'],
   ['lock nightly -- true', 'use holdfast run LOCK -- COMMAND'],
   ['lock who -- a b', 'See holdfast lock who --help'],
-  ['server user grnat', 'Did you mean grant?'],
+  ['witness sequencer rnu', 'Did you mean run?'],
   ['run a ls --try', 'Too many arguments'],
   ['run a b -- true', 'Too many arguments'],
   ['run a', 'Missing the command. Put it after "--"'],

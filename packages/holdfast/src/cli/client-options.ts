@@ -50,7 +50,7 @@ export function openClient(
 ): Promise<LockClient> {
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
-    const text = `${url} isn't shared with other processes, so its locks wouldn't protect anything. Use a directory or a server.`;
+    const text = `${url} isn't shared with other processes, so its locks wouldn't protect anything. Use a directory, PostgreSQL, Redis, or etcd.`;
     return Promise.reject(invalidArgument(text));
   }
   const waitTimeout = values.waitTimeout ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);

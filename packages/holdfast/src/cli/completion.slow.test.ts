@@ -69,7 +69,7 @@ test.each([
   ['run --pe', ['--permits']],
   ['cron his', ['history']],
   ['help lock bre', ['break']],
-  ['server run s', ['']],
+  ['witness run s', ['']],
 ])('after "%s" %j is offered', async (line, offered) => {
   const offer = (): Promise<string[]> => run('sh', `holdfast completion words -- ${line}`);
   await expect.poll(offer, PRESS_AGAIN).toEqual(offered);

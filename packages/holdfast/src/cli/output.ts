@@ -53,11 +53,6 @@ export function tryPrint(line: string): Promise<boolean> {
   );
 }
 
-/** Prints to standard error without a trailing newline. */
-export function printPrompt(text: string): void {
-  process.stderr.write(escapeControls(text));
-}
-
 let printed = Promise.resolve();
 
 /**

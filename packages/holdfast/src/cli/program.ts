@@ -3,7 +3,7 @@ import { invalidArgument } from '../model/errors.ts';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 import { formatTopHelp, fullName } from './help/help.ts';
-import { loadCommand } from './optional-packages.ts';
+import { loadWitness } from './witness.ts';
 
 /** `args` holds the words after the command's name. */
 type Load = (args: readonly string[]) => Promise<{ readonly command: Command }>;
@@ -28,13 +28,6 @@ const COMMANDS: Commands = {
     token: () => import('./locks/token.ts'),
     cooldown: () => import('./locks/cooldown.ts'),
   }),
-  server: group('server', 'Run and manage an etcd-compatible server', {
-    run: () => loadCommand('@holdfast/etcd', 'run'),
-    user: () => loadCommand('@holdfast/etcd', 'user'),
-    role: () => loadCommand('@holdfast/etcd', 'role'),
-    tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
-    'signing-keys': () => import('./guards/signing-keys.ts'),
-  }),
   store: group('store', "Maintain a store (a lock backend's data)", {
     backup: () => import('./store/backup.ts'),
     restore: () => import('./store/restore.ts'),
@@ -49,7 +42,7 @@ const COMMANDS: Commands = {
     del: () => import('./keys/del.ts'),
     watch: () => import('./keys/watch.ts'),
   }),
-  witness: () => loadCommand('@holdfast/byzantine', 'witness'),
+  witness: loadWitness,
   guard: () => import('./guards/guard.ts'),
   migrate: () => import('./guards/migrate.ts'),
   api: () => import('./locks/api.ts'),

@@ -157,11 +157,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     });
   });
 
-  test('serve and backup refuse it with advice', async () => {
-    await waitForOutput(
-      start('server', 'run', '--store', url),
-      /Redis doesn't need a Holdfast server/,
-    );
+  test('backup rejects it and suggests a copy', async () => {
     expect(await run('store', 'backup', join(temporaryDirectory(), 'file'))).toEqual(
       failed(EXIT.usage, 'holdfast store copy'),
     );

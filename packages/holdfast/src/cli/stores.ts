@@ -1,13 +1,9 @@
-/** Helpers for the server and store URLs that operator commands take. */
+/** Helpers for the store URLs that operator commands take. */
 import { withoutCredentials } from '../base/url.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
 
 const DATABASE_URL = /^(postgres(ql)?|mysql|mongodb(\+srv)?|sqlite):./i;
-
-export function serverUrl(given: string | undefined): string {
-  return given ?? process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379';
-}
 
 /** Whether the URL is a `file:` URL or a plain path. */
 export function isDirectory(url: string): boolean {
@@ -45,8 +41,6 @@ export function isRedis(url: string): boolean {
   return /^rediss?(\+sentinel)?:/i.test(url);
 }
 
-/** Returns the product's name if the lock backend is Redis or PostgreSQL. */
-export function databaseOf(url: string): string | undefined {
-  if (isRedis(url)) return 'Redis';
-  return isPostgres(url) ? 'PostgreSQL' : undefined;
+export function isEtcd(url: string): boolean {
+  return /^etcd(s|\+unix)?:/i.test(url);
 }

@@ -13,13 +13,13 @@ import {
 } from '../../../../../test/support/directory.ts';
 import { openFileKv } from '../../../../etcd/src/kv/file/kv.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { restore, verifyStore } from '../../cli/store/formats.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { Journal } from '../../storage/file/journal/journal.ts';
 import { ownerOf } from '../../storage/file/owner.ts';
 import type { SessionRequest } from '../contract.ts';
 import { Mailbox } from '../mailbox.ts';
+import { restore, verifyStore } from './maintenance.ts';
 import { parseOptions } from './options.ts';
 import { becomeOwner } from './owner.ts';
 

@@ -11,13 +11,13 @@ import { bundled } from '../../../../../scripts/bundled.ts';
 import { put, SESSION, versions } from '../../../../../test/support/directory.ts';
 import { isStopped, stopProcess } from '../../../../../test/support/servers/daemon.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { verifyStore } from '../../cli/store/formats.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Backend } from '../contract.ts';
 import { DirectoryBackend } from './backend.ts';
 import { Guest } from './guest.ts';
+import { verifyStore } from './maintenance.ts';
 import type { DirectoryOptions } from './options.ts';
 
 /** The longest allowed time from stopping the owner to the next successful write, on a busy machine. */

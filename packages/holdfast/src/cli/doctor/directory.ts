@@ -28,7 +28,7 @@ export function checkFileSystem(path: string, type: number): Finding {
     return fault(
       check,
       text,
-      'Use a local disk. To share locks between machines, start a server with holdfast server run.',
+      'Use a local disk. To share locks between machines, use PostgreSQL, Redis, or etcd.',
     );
   }
   if (doubtful) {

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import pg from 'pg';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { runCommand, serveMemory } from '../../../../../test/support/commands.ts';
+import { runCommand } from '../../../../../test/support/commands.ts';
 import { runOnce } from '../../../../../test/support/schedules.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import {
@@ -143,13 +143,6 @@ test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
 test('without --json the advice follows the table', async () => {
   const { out } = await runCommand(command, ['--url', join(home, 'missing')]);
   expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: Locks can't be .*\n$/);
-});
-
-test('a healthy server has no fault', async () => {
-  const { url } = await serveMemory();
-  const { code, findings } = await doctor('--url', url);
-  expect(find(findings, 'store')).toBeUndefined();
-  expect(code).toBe(0);
 });
 
 test('a token without a backend ID is compared with those of any store', () => {

@@ -11,9 +11,10 @@ import { CommandStores, DATABASE_OPTION } from '../jobs/stores.ts';
 import { table } from '../locks/list-locks.ts';
 import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
-import { isDirectory, isRedis } from '../stores.ts';
+import { isDirectory, isEtcd, isRedis } from '../stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
+import { checkEtcd } from './etcd.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 import type { FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
@@ -97,8 +98,7 @@ async function checkBackend(
     const locks = await stores.findClient();
     if (!locks) return { findings };
     findings.push(ok('locks', `read from ${stores.backendName}`));
-    if (/^etcd\S*:/i.test(url))
-      findings.push(...(await (await import('./server.ts')).checkServer(url)));
+    if (isEtcd(url)) findings.push(...(await checkEtcd(url)));
     // Check Redis before acquiring a lock, which would fail if Redis is out of memory.
     if (isRedis(url)) findings.push(...(await checkRedis(url, locks.backend.properties.warning)));
     const { latency, grant } = await measure(locks);

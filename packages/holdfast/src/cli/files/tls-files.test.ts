@@ -1,16 +1,11 @@
-/** Checks that TLS options are never ignored. For real certificates, see `packages/etcd/test/security/tls.slow.test.ts`. */
+/** Checks that TLS options are never ignored. */
 
 import { expect, test } from 'vitest';
 import { type CertificateFiles, tlsFrom } from './tls-files.ts';
 
-const PAIR = { cert: 'server.pem', key: 'server.key' };
-
 test.each<[CertificateFiles, string]>([
   [{ key: 'server.key' }, '--key has no effect without --cert'],
   [{ clientCa: 'ca.pem' }, '--client-ca has no effect without --cert'],
-  [{ ciphers: 'AES128-SHA' }, '--ciphers has no effect without --cert'],
-  [{ ...PAIR, clientCrl: 'list.pem' }, '--client-crl has no effect without --client-ca'],
-  [{ ...PAIR, certificateUsers: true }, '--certificate-users has no effect without --client-ca'],
   // As from a shell variable that is not set.
   [{ cert: '', key: '' }, "Couldn't read"],
 ])('%j is refused', (files, words) => {
@@ -22,6 +17,6 @@ test('an empty file of authorities is refused', () => {
   expect(() => tlsFrom(files)).toThrow('contains no certificate');
 });
 
-test("disabled options don't require other options", () => {
-  expect(tlsFrom({ certificateUsers: false, cert: undefined })).toBeUndefined();
+test("omitted options don't require other options", () => {
+  expect(tlsFrom({ clientCa: undefined, cert: undefined })).toBeUndefined();
 });

@@ -1,4 +1,4 @@
-/** Reads the certificates, keys, and revocation lists for commands that serve TLS. */
+/** Reads the certificates and keys for commands that serve TLS. */
 import type { TlsOptions } from 'node:tls';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptionDependencies } from '../options.ts';
@@ -9,22 +9,14 @@ export interface CertificateFiles {
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
   readonly clientCa?: string | undefined;
-  readonly clientCrl?: string | undefined;
-  readonly certificateUsers?: boolean | undefined;
-  readonly ciphers?: string | undefined;
 }
 
-const PEM_LIST = /-----BEGIN X509 CRL-----.+?-----END X509 CRL-----/gs;
-
 export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
-  const { cert, key, clientCa: ca, clientCrl: crl, ciphers } = files;
+  const { cert, key, clientCa: ca } = files;
   checkOptionDependencies(files, {
     cert: 'key',
     key: 'cert',
     clientCa: 'cert',
-    clientCrl: 'clientCa',
-    certificateUsers: 'clientCa',
-    ciphers: 'cert',
   });
   if (cert === undefined || key === undefined) return undefined;
   return {
@@ -33,8 +25,6 @@ export function tlsFrom(files: CertificateFiles): TlsOptions | undefined {
     ...(ca !== undefined
       ? { ca: readCaFile(ca), requestCert: true, rejectUnauthorized: true }
       : {}),
-    ...(crl !== undefined ? { crl: revocationLists(readFile(crl)) } : {}),
-    ...(ciphers ? { ciphers } : {}),
   };
 }
 
@@ -46,15 +36,4 @@ function readCaFile(path: string): Buffer {
   const bytes = readFile(path);
   if (bytes.includes('CERTIFICATE-----')) return bytes;
   throw invalidArgument(`--client-ca: ${path} contains no certificates in PEM format.`);
-}
-
-/**
- * Returns one PEM string per revocation list, because Node.js only reads the first list in a
- * string. It also converts DER, a common format that etcd can read but Node.js can't.
- */
-function revocationLists(bytes: Buffer): string[] {
-  const text = bytes.toString();
-  if (text.includes('-----BEGIN')) return text.match(PEM_LIST) ?? [text];
-  const lines = bytes.toString('base64').match(/.{1,64}/g) ?? [];
-  return [['-----BEGIN X509 CRL-----', ...lines, '-----END X509 CRL-----', ''].join('\n')];
 }

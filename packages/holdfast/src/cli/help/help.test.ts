@@ -7,8 +7,8 @@ async function help(...path: string[]): Promise<string> {
   return out.replace(/\s+/g, ' ');
 }
 
-test('there are 19 commands, and the help lists the stable ones apart', async () => {
-  expect((await loadProgram()).commands).toHaveLength(19);
+test('there are 18 commands, and the help lists the stable ones apart', async () => {
+  expect((await loadProgram()).commands).toHaveLength(18);
   expect(await help()).toMatch(
     /Stable commands: run .*: who, break store .*Experimental commands.*: take, renew/,
   );
@@ -21,7 +21,6 @@ test.each([
   ['lock who', false],
   ['store verify', false],
   ['lock take', true],
-  ['server run', true],
   ['witness sequencer run', true],
 ])('the help of %s says whether it is experimental: %s', async (line, isExperimental) => {
   const text = await help(...line.split(' '));
@@ -31,5 +30,4 @@ test.each([
 
 test('stable commands mark their experimental options', async () => {
   expect(await help('lead')).toMatch(/--address <address> [^-]*Experimental/);
-  expect(await help('store', 'copy')).toMatch(/--for-server [^-]*Experimental/);
 });

@@ -19,7 +19,7 @@ const STABLE_COMMANDS = [
 ];
 
 /** Experimental options on otherwise stable commands. */
-const EXPERIMENTAL_OPTIONS = ['lead --address', 'store copy --for-server'];
+const EXPERIMENTAL_OPTIONS = ['lead --address'];
 
 export const EXPERIMENTAL_MEANING = 'may change in a minor release';
 

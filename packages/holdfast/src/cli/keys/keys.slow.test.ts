@@ -6,10 +6,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import { failed, printed, runCommand, serveMemory } from '../../../../../test/support/commands.ts';
+import {
+  failed,
+  openTestStore,
+  printed,
+  runCommand,
+} from '../../../../../test/support/commands.ts';
 import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
-import { utf8 } from '../../base/bytes.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as del } from './del.ts';
@@ -137,7 +141,7 @@ test('a cooldown begins once, until it is broken', async () => {
 });
 
 test('put reports its version, and del the number of deleted keys', async () => {
-  const { run } = await serveMemory();
+  const { run } = await openTestStore();
   for (const key of ['a', 'ab']) await run(put, key, '1');
   const { out } = await run(put, 'ac', '2', '--json');
   expect(JSON.parse(out)).toEqual({
@@ -149,11 +153,13 @@ test('put reports its version, and del the number of deleted keys', async () => 
 });
 
 test('get prints each of more than a thousand keys once', async () => {
-  const { run, kv } = await serveMemory();
+  const { run, connectAs } = await openTestStore();
   const names = Array.from({ length: 1_001 }, (_, i) => `k/${1_000 + i}`);
+  const locks = await connectAs('ann');
   for (let i = 0; i < names.length; i += 100) {
-    const keys = names.slice(i, i + 100).map((name) => utf8(name));
-    await kv.txn({ success: keys.map((key) => ({ type: 'put', key, value: utf8('v') })) });
+    await locks.transact((transaction) => {
+      for (const name of names.slice(i, i + 100)) transaction.put(name, 'v');
+    });
   }
   const lines = names.map((name) => `${name}\tv\n`);
   expect(await run(get, 'k/', '--prefix')).toEqual(printed(lines.join('')));
@@ -170,7 +176,7 @@ test('put keeps a byte order mark, and refuses binary data', async () => {
 });
 
 test('watch --json prints a deletion without a value', async () => {
-  const { run, connectAs } = await serveMemory();
+  const { run, connectAs } = await openTestStore();
   const { version } = JSON.parse((await run(put, 'a', '1', '--json')).out);
   await run(put, 'ab', 'another key');
   const watching = run(watch, 'a', '--json');

@@ -3,12 +3,11 @@ import { hostname } from 'node:os';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import {
   failed,
-  type MemoryServer,
+  openTestStore,
   printed,
-  serveMemory,
+  type TestStore,
 } from '../../../../../test/support/commands.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
-import { utf8 } from '../../base/bytes.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { acquire, ensureNotOwnLock } from './acquire.ts';
@@ -23,9 +22,9 @@ import { command as take } from './take.ts';
 import { command as token } from './token.ts';
 import { command as who } from './who.ts';
 
-let server: MemoryServer;
+let store: TestStore;
 beforeEach(async () => {
-  server = await serveMemory();
+  store = await openTestStore();
 });
 afterEach(() => void vi.unstubAllEnvs());
 
@@ -38,27 +37,27 @@ const cells = (out: string): string[][] =>
 const TIME = expect.stringMatching(/^20\d\d-.*Z$/);
 
 async function json(command: Command, ...args: string[]): Promise<unknown> {
-  return JSON.parse((await server.run(command, ...args, '--json')).out);
+  return JSON.parse((await store.run(command, ...args, '--json')).out);
 }
 
 async function taken(...args: string[]): Promise<string> {
-  const { code, out } = await server.run(take, ...args);
+  const { code, out } = await store.run(take, ...args);
   expect(code).toBe(0);
   return out.trimEnd();
 }
 
 test('ls and who show the holder and the waiters of a lock', async () => {
-  const [ann, bob] = [await server.connectAs('ann'), await server.connectAs('bob')];
+  const [ann, bob] = [await store.connectAs('ann'), await store.connectAs('bob')];
   const held = String((await ann.acquire('deploy')).token);
   bob.acquire('deploy').catch(() => {});
   const isWaiting = async (): Promise<boolean> =>
     (await readLocksNamed(ann, 'deploy'))[0]?.waiters.length === 1;
   await eventually(isWaiting, 'the waiter', 50_000);
-  expect(cells((await server.run(ls)).out)).toEqual([
+  expect(cells((await store.run(ls)).out)).toEqual([
     ['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'],
     ['deploy', 'lock', held, shown('ann'), '1'],
   ]);
-  expect(cells((await server.run(who, 'deploy')).out)).toEqual([
+  expect(cells((await store.run(who, 'deploy')).out)).toEqual([
     ['', 'TOKEN', 'SINCE', 'HOLDER'],
     ['holds', held, TIME, shown('ann')],
     ['waits', expect.any(String), TIME, shown('bob')],
@@ -66,38 +65,29 @@ test('ls and who show the holder and the waiters of a lock', async () => {
   const holders = [{ holder: shown('ann'), token: Number(held), sinceMs: expect.any(Number) }];
   const waiters = [expect.objectContaining({ holder: shown('bob') })];
   expect(await json(who, 'deploy')).toEqual([{ name: 'deploy', kind: 'lock', holders, waiters }]);
-  expect(await server.run(token, 'deploy')).toEqual(printed(`${held}\n`));
+  expect(await store.run(token, 'deploy')).toEqual(printed(`${held}\n`));
 });
 
 test('who shows the value of a leader', async () => {
-  const ann = await server.connectAs('ann');
+  const ann = await store.connectAs('ann');
   await ann.election('chief').campaign({ value: '10.0.0.1' });
-  const { code, out } = await server.run(who, 'chief');
+  const { code, out } = await store.run(who, 'chief');
   expect([code, ...cells(out).map((row) => row.at(-1))]).toEqual([0, 'VALUE', '10.0.0.1']);
   const holders = [{ value: '10.0.0.1' }];
   expect(await json(who, 'chief')).toMatchObject([{ kind: 'election', holders }]);
 });
 
 test('ls selects by prefix and sorts by name, and who needs the whole name', async () => {
-  const ann = await server.connectAs('ann');
+  const ann = await store.connectAs('ann');
   for (const name of ['orders/2', 'other', 'orders/1']) await ann.acquire(name);
   await ann.group('workers').join();
   expect(await json(ls, 'work')).toMatchObject([{ name: 'workers', kind: 'group' }]);
   expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
-  expect(await server.run(ls, 'nothing')).toEqual({
+  expect(await store.run(ls, 'nothing')).toEqual({
     ...printed(),
-    said: `holdfast: No matching locks are held in ${server.url}.\n`,
+    said: `holdfast: No matching locks are held in ${store.url}.\n`,
   });
-  expect(await server.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
-});
-
-test('ls finds a lock behind a thousand other keys', async () => {
-  for (let batch = 0; batch < 10; batch++) {
-    const keys = Array.from({ length: 100 }, (_, i) => utf8(`a${batch}-${i}`));
-    await server.kv.txn({ success: keys.map((key) => ({ type: 'put', key, value: key })) });
-  }
-  await (await server.connectAs('ann')).acquire('z');
-  expect(await json(ls)).toMatchObject([{ name: 'z' }]);
+  expect(await store.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
 });
 
 test('the columns of a table are aligned, and lines have no spaces at the end', () => {
@@ -110,46 +100,45 @@ test('the columns of a table are aligned, and lines have no spaces at the end', 
 
 test('a free lock has its own exit code, and an empty array as JSON', async () => {
   for (const [command, ...args] of [[who], [token], [breakLock, '--reason', 'x']] as const) {
-    expect(await server.run(command, 'a', ...args)).toEqual(failed(EXIT.free, '"a" '));
-    const answer = await server.run(command, 'a', ...args, '--json');
+    expect(await store.run(command, 'a', ...args)).toEqual(failed(EXIT.free, '"a" '));
+    const answer = await store.run(command, 'a', ...args, '--json');
     expect(answer).toMatchObject({ code: EXIT.free, out: '[]\n' });
   }
 });
 
 test('break with a token ends only that holder', async () => {
-  const build = (await server.connectAs('ann')).semaphore('build', 2);
+  const build = (await store.connectAs('ann')).semaphore('build', 2);
   const [first, second] = [`${(await build.acquire()).token}`, `${(await build.acquire()).token}`];
-  expect(await server.run(token, 'build')).toEqual(printed(`${first}\n${second}\n`));
+  expect(await store.run(token, 'build')).toEqual(printed(`${first}\n${second}\n`));
   const args = ['build', '--reason', 'host lost', '--token'];
   const missing = failed(EXIT.free, 'no holder with token 999');
-  expect(await server.run(breakLock, ...args, '999')).toEqual(missing);
+  expect(await store.run(breakLock, ...args, '999')).toEqual(missing);
   expect(await json(breakLock, ...args, second)).toMatchObject([{ token: Number(second) }]);
-  expect(await server.run(token, 'build')).toEqual(printed(`${first}\n`));
-  expect(await server.run(breakLock, 'build', '--reason', 'all')).toEqual(printed());
-  expect((await server.run(token, 'build')).code).toBe(EXIT.free);
+  expect(await store.run(token, 'build')).toEqual(printed(`${first}\n`));
+  expect(await store.run(breakLock, 'build', '--reason', 'all')).toEqual(printed());
+  expect((await store.run(token, 'build')).code).toBe(EXIT.free);
 });
 
 test('a lock that was taken by hand is renewed, and released once', async () => {
-  await server.kv.raiseEpoch(2);
   const grant = await taken('deploy', '--ttl', '5m');
-  expect((await server.run(who, 'deploy')).out).toContain(`@${hostname()}`);
-  const held = Number((await server.run(token, 'deploy')).out);
+  expect((await store.run(who, 'deploy')).out).toContain(`@${hostname()}`);
+  const held = Number((await store.run(token, 'deploy')).out);
   expect(await json(token, grant)).toEqual([held]);
   const owner = JSON.parse(grant).holder;
   expect(await json(renew, grant, '--ttl=5m')).toEqual({ lock: 'deploy', owner, token: held });
-  expect(await server.run(renew, grant, '--ttl=5m')).toEqual(printed());
+  expect(await store.run(renew, grant, '--ttl=5m')).toEqual(printed());
   expect(await json(release, grant)).toEqual({ lock: 'deploy', owner });
-  expect((await server.run(who, 'deploy')).code).toBe(EXIT.free);
-  expect((await server.run(release, grant)).code).toBe(EXIT.lost);
-  expect((await server.run(renew, grant, '--ttl=5m')).code).toBe(EXIT.lost);
+  expect((await store.run(who, 'deploy')).code).toBe(EXIT.free);
+  expect((await store.run(release, grant)).code).toBe(EXIT.lost);
+  expect((await store.run(renew, grant, '--ttl=5m')).code).toBe(EXIT.lost);
 });
 
 test('take holds for ten minutes by default, and --try names the holder', async () => {
   await taken('deploy');
-  const { holder } = await (await server.connectAs('ann')).inspect('deploy');
+  const { holder } = await (await store.connectAs('ann')).inspect('deploy');
   expect(Math.round(holder!.ttlLeftMs! / 60_000)).toBe(10);
   const refused = failed(EXIT.notAcquired, `@${hostname()}`);
-  expect(await server.run(take, 'deploy', '--try')).toEqual(refused);
+  expect(await store.run(take, 'deploy', '--try')).toEqual(refused);
 });
 
 test.each([
@@ -163,13 +152,13 @@ test.each([
   [{ permits: 2 }, {}, false],
 ])('while the lock is held with %j, %j acquires it: %s', async (first, second, isAcquired) => {
   const { signal } = new AbortController();
-  await acquire(await server.connectAs('ann'), 'a', first, signal);
-  const grant = await acquire(await server.connectAs('bob'), 'a', { ...second, try: true }, signal);
+  await acquire(await store.connectAs('ann'), 'a', first, signal);
+  const grant = await acquire(await store.connectAs('bob'), 'a', { ...second, try: true }, signal);
   expect(grant !== undefined).toBe(isAcquired);
 });
 
 test('a command is refused only if it would wait for the lock that it runs under', async () => {
-  const ann = await server.connectAs('ann');
+  const ann = await store.connectAs('ann');
   const grant = await ann.readWriteLock('a').acquire('read');
   vi.stubEnv('HOLDFAST_GRANT', String(grant));
   for (const values of [{ exclusive: true }, { permits: 1 }, { permits: 2 }]) {
@@ -181,7 +170,7 @@ test('a command is refused only if it would wait for the lock that it runs under
   await ann.acquire('b');
   await expect(ensureNotOwnLock(ann, 'b')).resolves.toBeUndefined();
   await grant.release();
-  await (await server.connectAs('bob')).readWriteLock('a').acquire('write');
+  await (await store.connectAs('bob')).readWriteLock('a').acquire('write');
   await expect(ensureNotOwnLock(ann, 'a', { exclusive: true })).resolves.toBeUndefined();
 });
 
@@ -205,5 +194,5 @@ test.each([
   ['Too many arguments', cooldown, ['a', '1h', 'b']],
   ['The lock is empty', cooldown, ['', '1h']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
-  expect(await server.run(command, ...args)).toEqual(failed(EXIT.usage, text));
+  expect(await store.run(command, ...args)).toEqual(failed(EXIT.usage, text));
 });

@@ -9,7 +9,9 @@ import type { Readable } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { describe, expect, type TestContext, test, vi } from 'vitest';
-import { MAIN, serving } from '../../../../../test/support/servers/holdfast.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { startEtcd } from '../../../../../test/support/servers/etcd.ts';
+import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -408,38 +410,42 @@ function isRunning(pid: number): boolean {
   }
 }
 
-test.concurrent('`holdfast lead` starts its command again after an outage', async (context) => {
-  const { start, untilExists } = workplace(context);
-  const server = await serving(['--store', 'memory:']);
-  context.onTestFinished(() => void server.child.kill('SIGKILL'));
-  const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
-  const script =
-    '[ -e ended ] && exit 7; trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
-  const { ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
-  await untilExists('up');
-  server.child.kill('SIGSTOP');
-  await untilExists('ended');
-  server.child.kill('SIGCONT');
-  expect((await ran).code).toBe(7);
-});
+test
+  .skipIf(!installed('etcd'))
+  .concurrent('`holdfast lead` starts its command again after an outage', async (context) => {
+    const { start, untilExists } = workplace(context);
+    await using server = await startEtcd();
+    const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
+    const script =
+      '[ -e ended ] && exit 7; trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+    const { ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+    await untilExists('up');
+    server.signal('SIGSTOP');
+    await untilExists('ended');
+    server.signal('SIGCONT');
+    expect((await ran).code).toBe(7);
+  });
 
-test.concurrent('`holdfast lead` keeps trying when another store answers at its address', async (context) => {
-  const { start, path, untilExists } = workplace(context);
-  const first = await serving(['--store', path('first')]);
-  context.onTestFinished(() => void first.child.kill('SIGKILL'));
-  const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
-  const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
-  const { child, ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
-  await untilExists('up');
-  first.child.kill('SIGKILL');
-  await once(first.child, 'close');
-  const second = await serving(['--store', path('second'), '--listen', String(first.port)]);
-  context.onTestFinished(() => void second.child.kill('SIGKILL'));
-  await untilExists('ended');
-  expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();
-  child.kill('SIGTERM');
-  expect((await ran).code).toBe(143);
-});
+test
+  .skipIf(!installed('etcd'))
+  .concurrent(
+    '`holdfast lead` keeps trying when another store answers at its address',
+    async (context) => {
+      const { start, untilExists } = workplace(context);
+      await using first = await startEtcd();
+      const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
+      const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+      const { child, ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+      await untilExists('up');
+      await first.kill();
+      rmSync(join(first.directory, 'data'), { recursive: true });
+      await using _second = await first.restart();
+      await untilExists('ended');
+      expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();
+      child.kill('SIGTERM');
+      expect((await ran).code).toBe(143);
+    },
+  );
 
 test.concurrent.for([
   ['lead', 'e'],

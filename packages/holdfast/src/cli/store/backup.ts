@@ -1,45 +1,42 @@
-/** `holdfast store backup`: saves a consistent snapshot of a live store to a file. */
+/** `holdfast store backup`: saves a consistent snapshot of a live directory to a file. */
 
 import { createReadStream } from 'node:fs';
 import { DirectoryBackend } from '../../backend/directory/backend.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { readBackup } from '../../storage/backup.ts';
 import { pathOf } from '../../storage/directory-url.ts';
+import { urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
-import { loadServerStores } from '../etcd-package.ts';
 import { saveFile } from '../files/save-file.ts';
 import { printResult } from '../output.ts';
-import { databaseOf, isDirectory, serverUrl } from '../stores.ts';
-import { isServerStore } from './open-store.ts';
+import { isDirectory, isEtcd } from '../stores.ts';
 
 export const command = new Command('backup')
-  .description(`Back up a store to a file while it's in use
+  .description(`Back up a directory's store to a file while it's in use
 
-  holdfast store backup locks.backup                  # from a running server
-  holdfast store backup locks.backup --from ./locks   # from a directory
+  holdfast store backup locks.backup --from ./locks
 
-To restore the backup, use holdfast store restore.`)
+To restore the backup, use holdfast store restore. To back up PostgreSQL, Redis, or etcd, use their own tools.`)
   .argument('<file>')
   .option(
     '--from <url>',
-    'Server or directory to back up (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
+    'Directory to back up (default: HOLDFAST_URL, or a local per-user directory)',
   )
   .option('--json', 'Output JSON, such as {"file":"locks.backup","bytes":4096}')
   .handle(async ({ file: target, ...values }) => {
-    const bytes = await saveFile(target, source(serverUrl(values.from)), { verify });
+    const bytes = await saveFile(target, source(urlOf({ url: values.from })), { verify });
     const text = `${target}: ${bytes.toLocaleString('en-US')} bytes`;
     printResult(values.json, text, { file: target, bytes });
     return 0;
   });
 
 async function* source(from: string): AsyncGenerator<Uint8Array> {
-  const database = databaseOf(from);
-  if (database)
+  if (!isDirectory(from)) {
+    const tool = isEtcd(from) ? 'etcdctl snapshot save' : "the database's own tools";
     throw invalidArgument(
-      `This command can't back up ${database}. Use the database's own tools, or copy its locks with holdfast store copy URL ./locks.`,
+      `This command can only back up a directory. Use ${tool}, or copy the locks with holdfast store copy URL ./locks.`,
     );
-  if (!isDirectory(from) || isServerStore(from))
-    return yield* (await loadServerStores()).backUp(from);
+  }
   await using backend = await DirectoryBackend.open(pathOf(from), { create: false });
   yield* backend.backup();
 }

@@ -1,27 +1,23 @@
 /** `holdfast store copy`: copies one store to another, even across backend types. */
 
-import type { Backend } from '../../backend/contract.ts';
 import { type Copied, type CopyOptions, copy } from '../../backend/copy.ts';
 import { countNoun } from '../../operator/advice.ts';
 import { Command } from '../command.ts';
-import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
 import { isRedis } from '../stores.ts';
-import { adviseBackendId, isServerStore, openStore } from './open-store.ts';
+import { adviseBackendId, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
   .description(`Copy one store to another, even across backend types
 
   holdfast store copy ./locks etcd://10.0.0.1:2379
   holdfast store copy ./locks redis://10.0.0.1
-  holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme   # one tenant (set HOLDFAST_PASSWORD)
   holdfast store copy --move POSTGRES_URL LOCKS_URL   # move only the locks out of PostgreSQL
 
 Stop the programs that use the source first, because the copy fails if the source changes. The destination must be empty.
 
 The command copies all of Holdfast's records. Held locks stay held until they would have expired, and fencing tokens
-keep increasing. If both stores are etcd-compatible servers, the copy includes every etcd key and lease, not just
-Holdfast's.
+keep increasing.
 
 Use --move if one PostgreSQL database holds both your tables and your locks, and you want to move only the locks. The
 guard that protects your tables then accepts locks from the new backend and rejects all locks from the old one. It's
@@ -33,14 +29,10 @@ they use the destination's URL exactly as you gave it to this command.`)
   .argument('<to>')
   .option('--move', "Make the source database's guard accept locks only from the destination")
   .option('--into-non-empty', 'Copy even if the destination already has data')
-  .option('--for-server', 'Create the destination as a data directory for holdfast server run')
-  .option(
-    '--json',
-    'Output JSON, such as {"records":40,"holders":2}, or {"keys":40,"leases":2} between servers',
-  )
-  .handle(async ({ from, to, json, move, forServer = isServerStore(to), intoNonEmpty }) => {
+  .option('--json', 'Output JSON, such as {"records":40,"holders":2}')
+  .handle(async ({ from, to, json, move, intoNonEmpty }) => {
     if (move) {
-      const openTarget = () => openToFill(to, forServer);
+      const openTarget = () => openStore(to, CREATE);
       const moved = await (await import('./move.ts')).move({ from, to, openTarget, intoNonEmpty });
       const done = moved
         ? `Moved ${describeCounts({ records: moved.records, holders: moved.holders })}`
@@ -50,22 +42,16 @@ they use the destination's URL exactly as you gave it to this command.`)
       printResult(json, text, moved ?? { records: 0, holders: 0 });
       return 0;
     }
-    const copyStore: typeof copyRecords =
-      forServer && isServerStore(from) ? (await loadServerStores()).copyKeys : copyRecords;
-    const { backendId, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
+    const { backendId, ...counts } = await copyStore(from, to, { intoNonEmpty });
     const advice = backendId ? ` ${adviseBackendId(backendId)}` : '';
     printResult(json, `Copied ${describeCounts(counts)}.${advice}`, { ...counts, backendId });
     return 0;
   });
 
-interface Options extends CopyOptions {
-  readonly forServer: boolean;
-}
-
-type Summary = (Copied | { readonly keys: number; readonly leases: number }) & {
+interface Summary extends Copied {
   /** Only set if clients have to put this ID in the destination's URL. */
   readonly backendId?: string | undefined;
-};
+}
 
 const CREATE = { create: true };
 
@@ -76,17 +62,9 @@ function describeCounts(counts: Readonly<Record<string, number>>): string {
     .join(' and ');
 }
 
-async function copyRecords(from: string, to: string, options: Options): Promise<Summary> {
-  await using source = await (isServerStore(from)
-    ? (await loadServerStores()).openToCopy(from)
-    : openStore(from));
-  await using target = await openToFill(to, options.forServer);
+async function copyStore(from: string, to: string, options: CopyOptions): Promise<Summary> {
+  await using source = await openStore(from);
+  await using target = await openStore(to, CREATE);
   const copied = await copy(source, target, options);
   return isRedis(to) ? { ...copied, backendId: (await target.status()).backendId } : copied;
-}
-
-async function openToFill(url: string, forServer: boolean): Promise<Backend> {
-  return await (forServer
-    ? (await loadServerStores()).openAsBackend(url, CREATE)
-    : openStore(url, CREATE));
 }

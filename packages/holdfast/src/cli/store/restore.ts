@@ -1,11 +1,11 @@
 /** `holdfast store restore`: creates or replaces a store from a backup. */
 import { open } from 'node:fs/promises';
+import { restore } from '../../backend/directory/maintenance.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
-import { restore } from './formats.ts';
 
 export const command = new Command('restore')
   .description(`Create or replace a store from a backup

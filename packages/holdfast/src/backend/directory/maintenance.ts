@@ -1,16 +1,10 @@
-/**
- * Restores and verifies both directory formats: a server's data directory and the directory
- * backend.
- */
-
-import { LOCKS_FORMAT } from '../../backend/directory/format.ts';
+/** Restores and verifies a directory that isn't in use. */
 import type { Bytes } from '../../base/bytes.ts';
 import { readBackup } from '../../storage/backup.ts';
-import { readFormatName } from '../../storage/file/checkpoint/format.ts';
 import { type Restored, type RestoreOptions, restoreTable } from '../../storage/file/restore.ts';
 import { type VerifiedStore, verifyFiles } from '../../storage/file/verify.ts';
 import { OrderedTable } from '../../storage/table/ordered-table.ts';
-import { loadServerStores } from '../etcd-package.ts';
+import { LOCKS_FORMAT } from './format.ts';
 
 /** Reads and verifies the whole backup before it changes the directory. */
 export async function restore(
@@ -22,16 +16,9 @@ export async function restore(
   for await (const entries of readBackup(backup)) {
     for (const { key, value } of entries) table.put(key, value);
   }
-  const format = LOCKS_FORMAT.progress(table)
-    ? LOCKS_FORMAT
-    : (await loadServerStores()).SERVER_FORMAT;
-  return await restoreTable(table, path, { ...options, format });
+  return await restoreTable(table, path, { ...options, format: LOCKS_FORMAT });
 }
 
-export async function verifyStore(path: string): Promise<VerifiedStore> {
-  const isOfServer = readFormatName(path) === 'server';
-  return await verifyFiles(
-    path,
-    isOfServer ? (await loadServerStores()).SERVER_FORMAT : LOCKS_FORMAT,
-  );
+export function verifyStore(path: string): Promise<VerifiedStore> {
+  return verifyFiles(path, LOCKS_FORMAT);
 }

@@ -1,0 +1,33 @@
+/** Checks etcd's version, clock, and alarms. */
+import { importPeer } from '../../peer.ts';
+import { type ClockReading, checkClock } from './clock.ts';
+import { type Finding, fault, ok, warning } from './finding.ts';
+
+/** What `readHealth` in `@holdfast/etcd` reports. */
+export interface EtcdHealth {
+  readonly version: string;
+  readonly isCorrupt: boolean;
+  readonly isFull: boolean;
+  /** This is `undefined` if etcd didn't report its time. */
+  readonly clock: ClockReading | undefined;
+}
+
+export async function checkEtcd(url: string): Promise<Finding[]> {
+  const { readHealth } = await importPeer<{ readHealth(url: string): Promise<EtcdHealth> }>(
+    '@holdfast/etcd',
+    'etcd://',
+  );
+  const { version, isCorrupt, isFull, clock } = await readHealth(url);
+  const findings = [ok('version', `etcd ${version}`), checkClock(clock)];
+  if (isCorrupt) {
+    const advice =
+      'Replace the damaged etcd member. If you restore the cluster from a snapshot instead, run holdfast store advance afterward.';
+    findings.push(fault('store', 'etcd has detected corrupt data', advice));
+  }
+  if (isFull) {
+    const advice =
+      'Compact and defragment etcd, or raise its quota. Then clear the alarm with etcdctl alarm disarm.';
+    findings.push(warning('store', 'etcd has run out of space', advice));
+  }
+  return findings;
+}
