@@ -1,9 +1,10 @@
 /**
  * Fills in missing `package-lock.json` entries after `npm install`. npm omits optional packages
  * that it couldn't look up, which makes `npm ci` reject the lockfile on every machine. These
- * packages are binaries for other platforms, and their names tell us the platform, which is all
- * that an entry needs.
+ * packages are binaries for other platforms, and their names tell us the platform. The registry
+ * supplies the integrity hash.
  */
+import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
 
@@ -25,6 +26,15 @@ export function missingOptional({ packages }) {
   );
 }
 
+function readIntegrity(name, version) {
+  const args = ['view', `${name}@${version}`, 'dist.integrity'];
+  const integrity = execFileSync('npm', args, { encoding: 'utf8' }).trim();
+  if (integrity) return integrity;
+  throw new Error(
+    `The registry has no integrity hash for ${name}@${version}. Use another version.`,
+  );
+}
+
 function complete(lock) {
   const { '': root, ...rest } = lock.packages;
   for (const { name, version, dev } of missingOptional(lock)) {
@@ -34,6 +44,7 @@ function complete(lock) {
     const [, os, cpu, musl] = system;
     rest[`node_modules/${name}`] = {
       version,
+      integrity: readIntegrity(name, version),
       cpu: [cpu],
       ...(dev && { dev }),
       ...(musl && { libc: ['musl'] }),

@@ -16,8 +16,8 @@ jobs:
       image: node:20-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       # Some tests ask Git for the list of tracked files. The container's user doesn't own the
       # checkout, so Git has to be told to trust it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
