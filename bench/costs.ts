@@ -43,10 +43,10 @@ export const experiment: Experiment = {
   },
 };
 
-/** TypeScript, SQL and Lua, without tests, the kit for tests, and generated code. */
+/** TypeScript, SQL and Lua, without tests and the testing kit. */
 function countLines(folder: string): number {
   return listFiles(folder)
-    .filter((path) => /\.(ts|sql|lua)$/.test(path) && !/\.test\.ts$|\/(gen|testing)\//.test(path))
+    .filter((path) => /\.(ts|sql|lua)$/.test(path) && !/\.test\.ts$|\/testing\//.test(path))
     .reduce((sum, path) => sum + readFileSync(path, 'utf8').split('\n').length - 1, 0);
 }
 

@@ -8,7 +8,7 @@
  */
 
 import { Etcd3 } from 'etcd3';
-import { openKv } from '../packages/etcd/src/kv/open.ts';
+import { openKv } from '../packages/etcd/test/kv/helpers.ts';
 import { connect } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { type Etcd, startEtcd } from '../test/support/servers/etcd.ts';
@@ -23,6 +23,8 @@ import { WAITERS } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
 const AT_ONCE = [1, 64] as const;
+/** The target for our throughput, relative to etcd3's. */
+const RATIO_MIN = { 1: 1, 64: 10 };
 const ROUNDS = 3;
 const OURS = 'holdfast';
 const THEIRS = 'etcd3';
@@ -70,7 +72,15 @@ export const experiment: Experiment = {
       const ms = await measureHandOver(url, length);
       results[`handoff with ${length} waiters, median ms`] = Number(ms.toFixed(2));
     }
-    return { ok: true, results: { etcd3: readVersion('etcd3'), ...results }, control: {} };
+    const meetsTargets = AT_ONCE.every(
+      (atOnce) => results[`${atOnce} at a time: holdfast ÷ etcd3`]! >= RATIO_MIN[atOnce],
+    );
+    return {
+      ok: true,
+      meetsTargets,
+      results: { etcd3: readVersion('etcd3'), ...results },
+      control: {},
+    };
   },
 };
 

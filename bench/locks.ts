@@ -1,7 +1,7 @@
 /**
- * Measures durable lock cycles (acquire and release) on the directory backend and through our
- * server. The baseline is redlock on a single Redis that syncs every write. Also measures handoff
- * time in long queues, and a program that acquires one lock and exits.
+ * Measures durable lock cycles (acquire and release) on the directory backend. The baseline is
+ * redlock on a single Redis that syncs every write. Also measures handoff time in long queues, and
+ * a program that acquires one lock and exits.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -10,11 +10,10 @@ import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import type { Backend } from '../packages/holdfast/src/backend/contract.ts';
 import { DirectoryBackend } from '../packages/holdfast/src/backend/directory/backend.ts';
-import { connect, LockClient } from '../packages/holdfast/src/client/client.ts';
+import { LockClient } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
 import { freePort } from '../test/support/servers/daemon.ts';
-import { startHoldfast } from './support/holdfast-server.ts';
 import { WAITERS } from './support/lock-clients.ts';
 import { measureOneLock, type OneLock } from './support/one-lock.ts';
 
@@ -33,8 +32,7 @@ interface Redlock {
 }
 
 export const experiment: Experiment = {
-  about:
-    'compares the directory backend and Holdfast server with redlock on a Redis that syncs every write',
+  about: 'compares the directory backend with redlock on a Redis that syncs every write',
   needs: { 'redis-server': 'redis-server' },
   async run(context: Context): Promise<Report> {
     const ms = context.options.quick === true ? 2_000 : 8_000;
@@ -42,11 +40,9 @@ export const experiment: Experiment = {
     context.cleanup(() => backend.close());
     const locks = new LockClient(backend, { ttl: TTL_MS });
     context.cleanup(() => locks.close());
-    const served = await connectServed(context);
     const redlock = await startRedlock(context);
     const contenders = [
       (name: string) => cycle(locks, name),
-      (name: string) => cycle(served, name),
       (name: string) => redlockCycle(redlock, name),
     ];
     const results: Record<string, number> = {};
@@ -54,13 +50,12 @@ export const experiment: Experiment = {
     // Warm-up: the first second includes compilation.
     for (const run of contenders) await measure(64, 1_000, run);
     for (const outstanding of OUTSTANDING) {
-      const [ours, through, theirs] = await inTurns(outstanding, ms, contenders);
+      const [ours, theirs] = await inTurns(outstanding, ms, contenders);
       record(results, outstanding, ours!);
-      record(results, outstanding, through!, 'Holdfast server: ');
       record(control, outstanding, theirs!);
       const format = ({ perSecond, medianMs }: Measured): string => `${perSecond} (${medianMs} ms)`;
       context.log(
-        `${outstanding} at a time, cycles/s (median): ${format(ours!)}, through our server ${format(through!)}, redlock ${format(theirs!)}`,
+        `${outstanding} at a time, cycles/s (median): ${format(ours!)}, redlock ${format(theirs!)}`,
       );
     }
     const handovers = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
@@ -93,12 +88,6 @@ function verdict(
     'throughput ÷ redlock, 64 at a time': ratio('cycles/s, 64 at a time'),
     'median latency ÷ redlock, 1 at a time': ratio('median ms, 1 at a time'),
     'handoff time, 1,000 waiters ÷ 8 waiters': Number((of(1_000) / of(8)).toFixed(2)),
-    'Holdfast server throughput ÷ redlock, 64 at a time': Number(
-      (
-        Number(results['Holdfast server: cycles/s, 64 at a time']) /
-        Number(control['cycles/s, 64 at a time'])
-      ).toFixed(2),
-    ),
   };
   return {
     ok: leftBytes <= 2e6,
@@ -187,15 +176,10 @@ function quantile(times: number[], part: number): number {
   return Number((times[Math.floor(times.length * part)] ?? 0).toFixed(3));
 }
 
-function record(
-  into: Record<string, number>,
-  outstanding: number,
-  measurement: Measured,
-  prefix = '',
-): void {
-  into[`${prefix}cycles/s, ${outstanding} at a time`] = measurement.perSecond;
-  into[`${prefix}median ms, ${outstanding} at a time`] = measurement.medianMs;
-  into[`${prefix}p99 ms, ${outstanding} at a time`] = measurement.p99Ms;
+function record(into: Record<string, number>, outstanding: number, measurement: Measured): void {
+  into[`cycles/s, ${outstanding} at a time`] = measurement.perSecond;
+  into[`median ms, ${outstanding} at a time`] = measurement.medianMs;
+  into[`p99 ms, ${outstanding} at a time`] = measurement.p99Ms;
 }
 
 /**
@@ -245,15 +229,6 @@ interface Turn {
   readonly client: LockClient;
   readonly release: () => Promise<void>;
   readonly atMs: number;
-}
-
-/** Connects our client to our server in another process. */
-async function connectServed(context: Context): Promise<LockClient> {
-  const server = await startHoldfast(join(context.scratch, 'served'));
-  context.cleanup(() => server.stop());
-  const client = await connect(`etcd://127.0.0.1:${server.port}`, { ttl: TTL_MS });
-  context.cleanup(() => client.close());
-  return client;
 }
 
 async function startRedlock(context: Context): Promise<Redlock> {

@@ -156,7 +156,7 @@ Measured with ${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis
 
 Handoff time is the delay between one holder releasing a lock and the next waiter acquiring it. On Redis and PostgreSQL, the waiters are spread across eight processes. On the other backends, they're all in one process.
 
-The [full results](../bench/RESULTS.md) also cover guards, etcd, and the Holdfast server, and list the command for each benchmark.
+The [full results](../bench/RESULTS.md) also cover guards and etcd, and list the command for each benchmark.
 `;
 }
 

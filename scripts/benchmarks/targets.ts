@@ -29,6 +29,16 @@ const TARGETS: readonly Target[] = [
     'jobs/100 keys with a backlog ÷ 100 keys',
     '≥ 0.8',
   ],
+  [
+    'Lock throughput on etcd with one caller, relative to the etcd3 package',
+    'etcd/1 at a time: holdfast ÷ etcd3',
+    '≥ 1',
+  ],
+  [
+    'Lock throughput on etcd with 64 callers, relative to the etcd3 package',
+    'etcd/64 at a time: holdfast ÷ etcd3',
+    '≥ 10',
+  ],
   ['Queries per second from an idle client', 'costs/idle queries/s', '≤ 0'],
   ['Installed size in MB, including dependencies', 'costs/library with dependencies, MB', '≤ 5'],
 ];
@@ -45,7 +55,7 @@ export function targetsSection(): string {
 |---|--:|--:|---|
 ${rows.join('\n')}
 
-We don't set targets for the lock benchmarks that run over loopback, with no simulated network delay. They measure CPU time rather than round trips, and their ratios can vary by 50% between runs.
+Apart from etcd, we don't set targets for the lock benchmarks that run over loopback, with no simulated network delay. They measure CPU time rather than round trips, and their ratios can vary by 50% between runs.
 
 `;
 }
