@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
-import { EPOCH_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
+import { EPOCH_KEY } from '../../packages/etcd/src/kv/own-keys.ts';
 import { openKv } from '../../packages/etcd/src/kv/open.ts';
 import { serve } from '../../packages/etcd/src/server/serve.ts';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';

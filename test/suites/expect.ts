@@ -2,7 +2,6 @@
  * Assertions that let the conformance suite run without a test framework. A case fails by throwing,
  * and failure messages show bytes as strings.
  */
-import { printable } from '../../packages/etcd/src/base/keys.ts';
 import {
   type ErrorCode,
   HoldfastError,
@@ -79,7 +78,9 @@ function sameData(a: unknown, b: unknown): boolean {
 /** Formats plain data on one line, for messages and histories. */
 export function show(value: unknown): string {
   if (value instanceof Uint8Array) {
-    return value.length > 64 ? `<${value.length} bytes>` : printable(value);
+    return value.length > 64
+      ? `<${value.length} bytes>`
+      : JSON.stringify(Buffer.from(value).toString('latin1'));
   }
   if (typeof value === 'bigint') return `${value}n`;
   if (typeof value === 'string') return JSON.stringify(value);

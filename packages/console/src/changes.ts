@@ -1,8 +1,8 @@
 /** Watches a key range for changes through the JSON gateway. */
 
-import type { KeyRange } from '../../etcd/src/kv/model/range.ts';
-import type { Header } from '../../etcd/src/kv/model/transaction.ts';
-import type { Event } from '../../etcd/src/kv/model/watch/watch.ts';
+import type { KeyRange } from '../../etcd/src/kv/range.ts';
+import type { Header } from '../../etcd/src/kv/transaction.ts';
+import type { Event } from '../../etcd/src/kv/watch.ts';
 import { eventToModel, headerToModel } from '../../etcd/src/wire/messages/convert.ts';
 import { watchCancelError } from '../../etcd/src/wire/messages/index.ts';
 import { KVService, WatchService } from '../../etcd/src/wire/messages/methods.ts';

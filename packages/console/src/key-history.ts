@@ -2,7 +2,7 @@
 
 import { parseLockRequest } from '../../etcd/src/backend/data/lock-request.ts';
 import { findQueues } from '../../etcd/src/backend/data/queues.ts';
-import type { Header, KeyValue } from '../../etcd/src/kv/model/transaction.ts';
+import type { Header, KeyValue } from '../../etcd/src/kv/transaction.ts';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { text } from '../../holdfast/src/base/bytes.ts';
 import type { Token } from '../../holdfast/src/model/token.ts';

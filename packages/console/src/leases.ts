@@ -1,7 +1,7 @@
 /** Polls the time remaining on each lease that's on screen. */
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
+import type { LeaseId } from '../../etcd/src/kv/transaction.ts';
 import { LeaseService } from '../../etcd/src/wire/messages/methods.ts';
 import { now } from './clock.ts';
 import { gateway } from './session.ts';

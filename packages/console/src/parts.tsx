@@ -3,7 +3,7 @@ import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { parseSessionId } from '../../etcd/src/backend/data/keys.ts';
-import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
+import type { LeaseId } from '../../etcd/src/kv/transaction.ts';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
 import { about, isServer, program, read } from './api.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import type { Event } from '../../etcd/src/kv/model/watch/watch.ts';
+import type { Event } from '../../etcd/src/kv/watch.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { KeyHistory } from './key-history.ts';
 import { bars, layOut, Tenures } from './tenures.ts';

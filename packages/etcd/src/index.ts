@@ -4,8 +4,9 @@
  */
 import { checkPackageVersion } from 'holdfast/internal';
 
-export { readHealth } from './backend/health.ts';
-export { open, URL_OPTIONS } from './backend/open.ts';
+export { open } from './backend/open.ts';
+export { URL_OPTIONS } from './client/config.ts';
+export { readHealth } from './client/health.ts';
 
 const VERSION = '1.0.0-rc.4';
 

@@ -9,7 +9,7 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
-import { openFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
+import { createFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
 import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
@@ -49,7 +49,7 @@ const STORES = {
   },
   async etcd(clock: ManualClock) {
     const time = { clock, random: seededRandom(1) };
-    const kv = await openFakeKv(time);
+    const kv = createFakeKv(time);
     const faulty = faultyKv(kv, { clock });
     return { backend: etcdBackend(kv, time), faulty, connect: () => etcdBackend(faulty, time) };
   },

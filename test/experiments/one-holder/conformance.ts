@@ -9,9 +9,8 @@
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
 import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
-import { openFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
-import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
-import type { Rule } from '../../../packages/etcd/test/kv/verdicts.ts';
+import { createFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
+import { faultyKv, type KvRule } from '../../../packages/etcd/test/kv/faults.ts';
 import { type BackendTarget, openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
@@ -116,7 +115,7 @@ async function openShared(
 /** The adapter runs in the client, so its messages are those to etcd. */
 function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendFixture {
   const random = seededRandom(seed);
-  const rule: Rule = () => {
+  const rule: KvRule = () => {
     if (!random.chance(0.05)) return undefined;
     faults.count++;
     return random.pick([
@@ -128,7 +127,7 @@ function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendF
     ]);
   };
   return async () => {
-    const kv = faultyKv(await openFakeKv(), { rules: [rule] });
+    const kv = faultyKv(createFakeKv(), { rules: [rule] });
     const [backend, other] = [etcdBackend(kv), etcdBackend(kv)];
     const dispose = async (): Promise<void> =>
       void (await Promise.all([backend.close(), other.close()]));

@@ -15,8 +15,8 @@ const VERSIONS = ['22', '24', '26'];
 const TOO_OLD = '18';
 const SHORT = [
   'packages/holdfast/src/base',
-  'packages/etcd/src/wire/http2',
-  'test/conformance-file',
+  'packages/etcd/src/client/grpc',
+  'packages/holdfast/src/backend/directory',
   'integration/bundle',
 ];
 const START_MS_MAX = 300_000;

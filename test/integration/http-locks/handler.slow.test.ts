@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import express from 'express';
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
-import { prefixEnd } from '../../../packages/etcd/src/kv/model/range.ts';
+import { prefixEnd } from '../../../packages/etcd/src/kv/range.ts';
 import { AuthService, KVService } from '../../../packages/etcd/src/wire/messages/methods.ts';
 import { Scheduler } from '../../../packages/etcd/src/wire/net/limits/scheduler.ts';
 import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';

@@ -1,5 +1,4 @@
 /** Registers the primitive suite with a test framework, or runs one case. */
-import type { Framework } from '../../../packages/etcd/test/kv/conformance/run.ts';
 import { primitiveCases } from './cases.ts';
 import { type OpenFixture, type PrimitiveCase, World } from './world.ts';
 
@@ -10,6 +9,14 @@ export async function runPrimitiveCase(one: PrimitiveCase, open: OpenFixture): P
   } finally {
     await world.dispose();
   }
+}
+
+/** What the suite needs from a test framework. Vitest, Jest, and `node:test` all qualify. */
+interface Framework {
+  readonly describe: (name: string, body: () => void) => unknown;
+  readonly it: ((name: string, body: () => Promise<void>) => unknown) & {
+    readonly skip: (name: string, body: () => Promise<void>) => unknown;
+  };
 }
 
 export interface PrimitiveSuiteOptions {

@@ -10,7 +10,7 @@ import type {
   RangeOperation,
   TxnRequest,
   TxnResult,
-} from '../../../packages/etcd/src/kv/model/transaction.ts';
+} from '../../../packages/etcd/src/kv/transaction.ts';
 import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
 import {
   type Backend,

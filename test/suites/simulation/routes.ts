@@ -4,7 +4,8 @@
  */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
-import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
+import type { WatchBatch, WatchRequest } from '../../../packages/etcd/src/kv/watch.ts';
+import { type KvMessage, KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import {
   BackendWrapper,
@@ -49,30 +50,13 @@ export class RoutedKv extends KvWrapper {
     this.#route = route;
   }
 
-  override range: Kv['range'] = (request) => this.#route.send(() => this.inner.range(request));
-  override txn: Kv['txn'] = (request, options) =>
-    this.#route.send(() => this.inner.txn(request, { ...options, signal: undefined }));
-  override grantLease: Kv['grantLease'] = (request) =>
-    this.#route.send(() => this.inner.grantLease(request));
-  override keepAlive: Kv['keepAlive'] = (id) => this.#route.send(() => this.inner.keepAlive(id));
-  override revokeLease: Kv['revokeLease'] = (id) =>
-    this.#route.send(() => this.inner.revokeLease(id));
-  override leaseInfo: Kv['leaseInfo'] = (id, options) =>
-    this.#route.send(() => this.inner.leaseInfo(id, { ...options, signal: undefined }));
-  override status: Kv['status'] = () => this.#route.send(() => this.inner.status());
+  protected override call<T>(_message: KvMessage, send: Send<T>): Promise<T> {
+    return this.#route.send(send);
+  }
 
-  override watch: Kv['watch'] = (request, options) => {
-    const watch = this.inner.watch(request, options);
-    const created = watch.created.finally(() => this.#route.receive());
-    created.catch(() => watch.close());
-    return {
-      created,
-      requestProgress: () => watch.requestProgress(),
-      close: () => watch.close(),
-      [Symbol.asyncDispose]: () => watch.close(),
-      [Symbol.asyncIterator]: () => receiveAll(watch, this.#route),
-    };
-  };
+  override watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch> {
+    return receiveAll(this.inner.watch(request, signal), this.#route);
+  }
 }
 
 async function* receiveAll<T>(items: AsyncIterable<T>, route: Route): AsyncGenerator<T> {

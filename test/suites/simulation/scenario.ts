@@ -5,7 +5,8 @@
  */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
-import { prefixRange } from '../../../packages/etcd/src/kv/model/range.ts';
+import { prefixRange } from '../../../packages/etcd/src/kv/range.ts';
+import { readKeys } from '../../../packages/etcd/test/kv/helpers.ts';
 import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import type { Random } from '../../../packages/holdfast/src/base/random.ts';
@@ -151,9 +152,8 @@ class Scenario {
 
   /** As with `etcdctl del`. */
   async #deleteWaiter(kv: Kv): Promise<void> {
-    const [first, ...waiting] = (
-      await kv.range({ ...prefixRange(utf8('lock/')), sortTarget: 'create' })
-    ).kvs;
+    const keys = await readKeys(kv, { ...prefixRange(utf8('lock/')), newestFirst: true });
+    const [first, ...waiting] = keys.toReversed();
     if (!first || waiting.length === 0) return;
     await kv.txn({
       compare: [{ key: first.key, target: 'mod', result: '=', value: first.modRevision }],

@@ -6,7 +6,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { etcdBackend } from '../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
-import { openFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
+import { createFakeKv } from '../../../packages/etcd/test/kv/fake-kv.ts';
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
@@ -66,8 +66,7 @@ export class SimulatedWorld {
   static async open(options: WorldOptions): Promise<SimulatedWorld> {
     const random = seededRandom(options.seed);
     const clock = new ManualClock();
-    const kv =
-      options.backend === 'etcd' ? await openFakeKv({ clock, random: random.fork() }) : undefined;
+    const kv = options.backend === 'etcd' ? createFakeKv({ clock }) : undefined;
     return new SimulatedWorld(options, { clock, random }, kv);
   }
 

@@ -1,3 +1,5 @@
+/** Starts real etcd, either a single member or a cluster. */
+import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { locate } from '../../../scripts/packages.mjs';
 import { accepts, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
@@ -54,6 +56,21 @@ export async function startEtcdCluster(size = 3, options: EtcdOptions = {}): Pro
     await Promise.all(members.map((member) => member.stop()));
   };
   return { members, urls: members.map(({ url }) => url), stop, [Symbol.asyncDispose]: stop };
+}
+
+/** Returns the URL with which Holdfast connects to these members, in this order. */
+export function etcdUrl(...members: readonly Pick<Etcd, 'url'>[]): string {
+  return `etcd://${members.map(({ url }) => new URL(url).host).join(',')}`;
+}
+
+/** Runs `etcdctl` against a member, and returns what it printed. Throws if the command fails. */
+export function etcdctl({ url }: Pick<Etcd, 'url'>, ...args: string[]): string {
+  return execFileSync(locate('etcdctl') ?? 'etcdctl', ['--endpoints', url, ...args], {
+    env: { ...process.env, ETCDCTL_API: '3' },
+    encoding: 'utf8',
+    stdio: 'pipe',
+    timeout: 30_000,
+  });
 }
 
 async function configureMember(index: number, { locations }: EtcdOptions): Promise<MemberConfig> {

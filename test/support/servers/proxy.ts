@@ -12,6 +12,8 @@ export interface TcpProxy extends AsyncDisposable {
   refused: number;
   /** Closes all current connections, or one of them. The oldest is 0. */
   cut(at?: number): void;
+  /** Like `cut`, but with a TCP reset instead of an orderly close. */
+  reset(): void;
   /** Like `cut`, but keeps them open and forwards no more data. */
   silence(at?: number): void;
   /** The bytes that were sent into silenced connections. A full buffer stops the count. */
@@ -94,6 +96,9 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
     },
     cut: (at) => {
       for (const socket of select(at)) socket.destroy();
+    },
+    reset: () => {
+      for (const [inbound] of pairs) inbound!.resetAndDestroy();
     },
     silence: (at) => {
       for (const socket of select(at)) {

@@ -2,8 +2,8 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { prefixRange } from '../../../etcd/src/kv/model/range.ts';
-import type { Event } from '../../../etcd/src/kv/model/watch/watch.ts';
+import { prefixRange } from '../../../etcd/src/kv/range.ts';
+import type { Event } from '../../../etcd/src/kv/watch.ts';
 import { headerToModel } from '../../../etcd/src/wire/messages/convert.ts';
 import { KVService } from '../../../etcd/src/wire/messages/methods.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';

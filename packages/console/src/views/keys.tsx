@@ -1,9 +1,9 @@
 /** The keys page: a list of keys, and the versions of one key. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
-import { keyAfter, prefixRange } from '../../../etcd/src/kv/model/range.ts';
-import type { KeyValue } from '../../../etcd/src/kv/model/transaction.ts';
+import { leaseHex } from '../../../etcd/src/kv/lease.ts';
+import { keyAfter, prefixRange } from '../../../etcd/src/kv/range.ts';
+import type { KeyValue } from '../../../etcd/src/kv/transaction.ts';
 import { KVService } from '../../../etcd/src/wire/messages/methods.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { linkTo, route } from '../navigation.ts';

@@ -1,8 +1,8 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
 import { parseSessionId } from '../../../etcd/src/backend/data/keys.ts';
-import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
-import type { LeaseId } from '../../../etcd/src/kv/model/transaction.ts';
+import { leaseHex } from '../../../etcd/src/kv/lease.ts';
+import type { LeaseId } from '../../../etcd/src/kv/transaction.ts';
 import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';
 import type { Queue } from '../../../holdfast/src/backend/contract.ts';
 import { displayName, requesterName } from '../../../holdfast/src/client/report/describe-queue.ts';

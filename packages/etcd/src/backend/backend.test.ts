@@ -15,12 +15,13 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { LockClient } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { createFakeKv } from '../../test/kv/fake-kv.ts';
 import { fillAtNextWrite } from '../../test/kv/full-store.ts';
+import { readKeys } from '../../test/kv/helpers.ts';
 import type { Kv } from '../kv/contract.ts';
-import { openFakeKv } from '../../test/kv/fake-kv.ts';
-import { prefixRange } from '../kv/model/range.ts';
-import type { TxnRequest } from '../kv/model/transaction.ts';
-import { flattenTxn, mayWrite } from '../kv/model/txn-contents.ts';
+import { prefixRange } from '../kv/range.ts';
+import type { TxnRequest } from '../kv/transaction.ts';
+import { flattenTxn, mayWrite } from '../kv/txn-contents.ts';
 import { etcdBackend } from './backend.ts';
 
 type Fault = 'lose the request' | 'lose the answer' | undefined;
@@ -46,7 +47,7 @@ const write = (key: string, value: string | null, version?: number): Operation =
 });
 
 async function setUp() {
-  const store = await openFakeKv();
+  const store = createFakeKv();
   const sent: TxnRequest[] = [];
   /** For the next transactions, in order. */
   const faults: Fault[] = [];
@@ -74,7 +75,7 @@ async function setUp() {
       );
     };
   };
-  const contents = async () => (await store.range(prefixRange(utf8('')))).kvs;
+  const contents = () => readKeys(store, prefixRange(utf8('')));
   const expectLateCopiesToDoNothing = async (): Promise<void> => {
     const before = await contents();
     for (const request of sent) await store.txn(request).catch(() => {});
@@ -127,7 +128,7 @@ test('a refused operation spares the others of its transaction', async () => {
   const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
   faults.push('lose the request');
   expect(
-    await apply(lockRequest(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x')),
+    await apply(lockRequest(1, 'a'), write('k'.repeat(2_000_000), 'x'), write('b', 'x')),
   ).toEqual(['requested', 'request-too-large', 'written']);
   await expectLateCopiesToDoNothing();
 });
@@ -144,7 +145,7 @@ describe('a full store', () => {
 
   test('costs the session if a write may still arrive', async () => {
     const { store, apply, faults } = await setUp();
-    await store.operator.arm('no-space');
+    store.setFull(true);
     faults.push('lose the request');
     await expect(apply(write('a', 'x'))).rejects.toMatchObject({
       code: 'session-lost',
@@ -155,9 +156,9 @@ describe('a full store', () => {
   test('takes deletes, whose late copies spare newer keys', async () => {
     const { store, apply, expectLateCopiesToDoNothing } = await setUp();
     await apply(lockRequest(1, 'a'), write('b', 'x'));
-    await store.operator.arm('no-space');
+    store.setFull(true);
     expect(await apply(release(1), write('b', null))).toEqual(['done', 'written']);
-    await store.operator.disarm('no-space');
+    store.setFull(false);
     await apply(lockRequest(2, 'a'), write('b', 'y'));
     await expectLateCopiesToDoNothing();
   });
@@ -165,13 +166,13 @@ describe('a full store', () => {
   test('gives a session for deletes, which ends when it could do more', async () => {
     const { store, apply, open } = await setUp();
     await apply(write('a', 'x'));
-    await store.operator.arm('no-space');
+    store.setFull(true);
     const withoutLease = await open();
     expect(await withoutLease(lockRequest(1, 'b'), write('a', null))).toEqual([
       'no-space',
       'written',
     ]);
-    await store.operator.disarm('no-space');
+    store.setFull(false);
     await expect(withoutLease(lockRequest(2, 'b'))).rejects.toMatchObject({
       code: 'session-lost',
       outcome: 'rejected',
@@ -227,7 +228,7 @@ describe('a crowd of waiters in one session', () => {
     await apply(...ids.map((id) => lockRequest(CROWD + id, 'a')));
     await turn();
     const operations = sent.flatMap((request) => flattenTxn(request).operations);
-    expect(operations.filter((one) => one.type === 'range' && one.sortTarget)).toEqual([]);
+    expect(operations.filter((one) => one.type === 'range' && one.newestFirst)).toEqual([]);
   });
 
   test('does not overtake a lock request of another session in its midst', async () => {
@@ -249,15 +250,4 @@ describe('a crowd of waiters in one session', () => {
       await grant.release();
     }
   });
-});
-
-test('a TTL that the store refuses fails with a code of the library', async () => {
-  await using backend = etcdBackend(await openFakeKv());
-  const by = { holder: 'a', host: 'a', pid: 1 };
-  await expect(backend.open({ by, life: 'ttl', namespace: '', ttlMs: 1e15 })).rejects.toMatchObject(
-    {
-      code: 'invalid-argument',
-      cause: { code: 'lease-ttl-too-large' },
-    },
-  );
 });

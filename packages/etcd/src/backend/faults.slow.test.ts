@@ -4,31 +4,27 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { type Etcd, etcdUrl, startEtcd } from '../../../../test/support/servers/etcd.ts';
 import { startProxy } from '../../../../test/support/servers/proxy.ts';
 import { within } from '../../../../test/support/waiting.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { systemRandom } from '../../../holdfast/src/base/node/system.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { connect, LockClient } from '../../../holdfast/src/client/client.ts';
-import { faultyKv } from '../../test/kv/faults.ts';
 import {
   delayResponse,
   dropRequest,
   dropResponse,
   duplicate,
   sometimes,
-} from '../../test/kv/verdicts.ts';
-import { open } from '../kv/etcd/open.ts';
+} from '../../../holdfast/src/testing/verdicts.ts';
+import { faultyKv } from '../../test/kv/faults.ts';
+import { openKv } from '../../test/kv/helpers.ts';
 import { etcdBackend } from './backend.ts';
 
 const seed = Date.now() % 2 ** 31;
 const CLIENTS = 4;
 const TURNS = 12;
-
-function urlOf(server: Etcd): string {
-  return `etcd://${new URL(server.url).host}`;
-}
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   let server: Etcd;
@@ -41,7 +37,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('`lead` resolves if the client closes while its lock request is on the way', async () => {
     for (let round = 0; round < 60; round++) {
-      const client = await connect(urlOf(server), { log: () => {} });
+      const client = await connect(etcdUrl(server), { log: () => {} });
       const leading = client.election('closing').lead(({ signal }) => once(signal, 'abort'));
       await pause(round % 10);
       await Promise.all([leading, client.close()]);
@@ -51,7 +47,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('a connection that was dropped while the process was frozen is not used again', async () => {
     await using proxy = await startProxy(server.port);
     const clock = new ManualClock();
-    await using backend = etcdBackend(await open(`etcd://127.0.0.1:${proxy.port}`, { clock }));
+    await using backend = etcdBackend(await openKv(`etcd://127.0.0.1:${proxy.port}`, { clock }));
     await backend.status();
     proxy.silence();
     clock.skip(25_000);
@@ -64,7 +60,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     let most = 0;
     let struck = 0;
     const work = async (n: number): Promise<void> => {
-      const inner = await open(urlOf(server));
+      const inner = await openKv(etcdUrl(server));
       const kv = faultyKv(inner, { random: seededRandom(seed + n) });
       const guards = [dropRequest(20), dropResponse(20), duplicate(), delayResponse(30)].map(
         (verdict) => kv.inject(sometimes(0.05, verdict)),
@@ -84,7 +80,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       await inner.close();
     };
     await Promise.all(Array.from({ length: CLIENTS }, (_, n) => work(n)));
-    const reader = await open(urlOf(server));
+    const reader = await openKv(etcdUrl(server));
     const client = new LockClient(etcdBackend(reader), {});
     const counted = await client.counter('bad-network').get();
     await client.close();

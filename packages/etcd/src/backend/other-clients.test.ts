@@ -1,14 +1,15 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { withStore } from '../../../holdfast/src/testing/backend/test-store.ts';
-import { openFakeKv } from '../../test/kv/fake-kv.ts';
-import { leaseHex } from '../kv/model/lease.ts';
-import { prefixRange } from '../kv/model/range.ts';
-import { tokenAt } from '../kv/model/token.ts';
+import { createFakeKv } from '../../test/kv/fake-kv.ts';
+import { leaseHex } from '../kv/lease.ts';
+import { prefixRange } from '../kv/range.ts';
+import { tokenAt } from '../kv/token.ts';
 import { etcdBackend } from './backend.ts';
+import { read } from './data/store.ts';
 
 async function setUp() {
-  const kv = await openFakeKv();
+  const kv = createFakeKv();
   const backend = etcdBackend(kv);
   return {
     kv,
@@ -20,7 +21,7 @@ test('a lock request is one key below its name, with its lease, and its token is
   const { kv, fixture } = await setUp();
   await withStore(fixture, async (store) => {
     const { token, session } = await store.request(store.a);
-    const { kvs, header } = await kv.range(prefixRange(utf8('app/a/')));
+    const { kvs, header } = await read((request) => kv.txn(request), prefixRange(utf8('app/a/')));
     expect(
       kvs.map(({ lease, createRevision }) => [leaseHex(lease), tokenAt(header, createRevision)]),
     ).toEqual([[session.id, token]]);

@@ -4,10 +4,11 @@ import { expect, it, onTestFinished } from 'vitest';
 import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { LockClient, type LockClientOptions } from '../../../holdfast/src/client/client.ts';
+import { createFakeKv } from '../../test/kv/fake-kv.ts';
+import { readKeys } from '../../test/kv/helpers.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../kv/contract.ts';
-import { openFakeKv } from '../../test/kv/fake-kv.ts';
-import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';
+import type { KeyValue, OperationResult } from '../kv/transaction.ts';
 import { etcdBackend } from './backend.ts';
 import { parseSessionId } from './data/keys.ts';
 
@@ -16,11 +17,6 @@ class CountingKv extends KvWrapper {
   bytes = 0;
   /** As etcd 3.7 does. */
   hidesLeasesOfKeys = false;
-  override range: Kv['range'] = async (...given) => {
-    const answer = await this.inner.range(...given);
-    this.#count(answer.kvs);
-    return answer;
-  };
   override txn: Kv['txn'] = async (...given) => {
     const answer = await this.inner.txn(...given);
     for (const result of answer.results) this.#countResult(result);
@@ -42,7 +38,7 @@ class CountingKv extends KvWrapper {
 }
 
 async function setUp(options: LockClientOptions = {}) {
-  const kv = new CountingKv(await openFakeKv());
+  const kv = new CountingKv(createFakeKv());
   const connect = (holder: string): LockClient => {
     const client = new LockClient(etcdBackend(kv), { ...options, holder });
     onTestFinished(() => client.close());
@@ -62,7 +58,7 @@ it('data with a lease is no lock request, and no force releases it', async () =>
   expect(await other.election('services').leader()).toBeUndefined();
   expect(await other.forceRelease('services', { reason: 'test' })).toBe(false);
   await other.withLock('services', () => {}, { waitTimeout: 0 });
-  expect((await kv.range({ key: utf8(key) })).count).toBe(1);
+  expect(await readKeys(kv, key)).toHaveLength(1);
 });
 
 it('a holder can store data with its lease below the name of its lock', async () => {
@@ -117,7 +113,7 @@ it('the values of data whose keys look like lock requests are not read', async (
   expect(kv.bytes).toBeLessThan(200_000);
 });
 
-it('a non-waiting acquire succeeds when its prefix has more keys than a comparison can visit', async () => {
+it('a non-waiting acquire succeeds when its prefix has thousands of unrelated keys', async () => {
   // On a busy machine, reading thousands of keys would exceed the timeout for a non-waiting
   // acquire.
   const { kv, connect } = await setUp({ clock: clockWithoutTimeouts });

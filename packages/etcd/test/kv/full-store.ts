@@ -1,9 +1,9 @@
 /** Simulates how etcd behaves when it runs out of space. */
 
-import { binaryString } from '../../../holdfast/src/base/bytes.ts';
+import { text } from '../../../holdfast/src/base/bytes.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import type { Kv } from '../../src/kv/contract.ts';
-import { mayPut, someOperation } from '../../src/kv/model/txn-contents.ts';
+import { flattenTxn } from '../../src/kv/txn-contents.ts';
 
 /**
  * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still
@@ -13,13 +13,12 @@ export function fillAtNextWrite(kv: Kv, part: string): () => void {
   const txn = kv.txn.bind(kv);
   let isFull = false;
   kv.txn = async (request, options) => {
-    if (!isFull || !mayPut(request)) {
-      const answer = await txn(request, options);
-      isFull ||= someOperation(
-        request,
-        (one) => one.type !== 'range' && binaryString(one.key).includes(part),
-      );
-      if (!isFull || !mayPut(request)) return answer;
+    const { operations } = flattenTxn(request);
+    const mayPut = operations.some(({ type }) => type === 'put');
+    if (!isFull || !mayPut) {
+      const result = await txn(request, options);
+      isFull ||= operations.some(({ type, key }) => type !== 'range' && text(key).includes(part));
+      if (!isFull || !mayPut) return result;
     }
     throw new HoldfastError('no-space', 'the store is full', { outcome: 'unknown' });
   };

@@ -1,28 +1,24 @@
-/** A store that forwards every call to another store. Subclasses override individual methods. */
+/** Forwards every call to another `Kv`. Subclasses override `call`, or individual methods. */
 import type {
   CallOptions,
   Capabilities,
   Kv,
-  Operator,
   RaiseOptions,
-  Status,
+  TxnOptions,
 } from '../../src/kv/contract.ts';
-import type {
-  LeaseGrant,
-  LeaseGrantRequest,
-  LeaseInfo,
-  LeaseRenewal,
-} from '../../src/kv/model/lease.ts';
-import type {
-  Header,
-  LeaseId,
-  RangeRequest,
-  RangeResult,
-  Revision,
-  TxnRequest,
-  TxnResult,
-} from '../../src/kv/model/transaction.ts';
-import type { Watch, WatchRequest } from '../../src/kv/model/watch/watch.ts';
+import type { Lease, LeaseRequest } from '../../src/kv/lease.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../src/kv/transaction.ts';
+import type { WatchBatch, WatchRequest } from '../../src/kv/watch.ts';
+
+/** A method's name and its first argument. */
+export type KvMessage =
+  | { readonly method: 'txn'; readonly request: TxnRequest }
+  | { readonly method: 'watch'; readonly request: WatchRequest }
+  | { readonly method: 'grantLease'; readonly request: LeaseRequest }
+  | { readonly method: 'keepAlive' | 'revokeLease' | 'leaseInfo'; readonly request: LeaseId }
+  | { readonly method: 'raiseEpoch'; readonly request: number };
+
+export type Send<T> = (signal?: AbortSignal) => Promise<T>;
 
 export class KvWrapper implements Kv {
   protected readonly inner: Kv;
@@ -31,56 +27,47 @@ export class KvWrapper implements Kv {
     this.inner = inner;
   }
 
+  /** Every method except `watch` and `close` goes through here. */
+  protected call<T>(_message: KvMessage, send: Send<T>, signal?: AbortSignal): Promise<T> {
+    return send(signal);
+  }
+
   get capabilities(): Capabilities {
     return this.inner.capabilities;
   }
 
-  // Undefined if the inner store has none, so that callers can check for it.
-  get operator(): Operator {
-    return this.inner.operator as Operator;
+  txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
+    const send: Send<TxnResult> = (signal) => this.inner.txn(request, { ...options, signal });
+    return this.call({ method: 'txn', request }, send, options?.signal);
   }
 
-  range(request: RangeRequest, options?: CallOptions): Promise<RangeResult> {
-    return this.inner.range(request, options);
+  watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch> {
+    return this.inner.watch(request, signal);
   }
 
-  txn(request: TxnRequest, options?: CallOptions): Promise<TxnResult> {
-    return this.inner.txn(request, options);
+  grantLease(request: LeaseRequest, options?: CallOptions): Promise<Lease> {
+    const send: Send<Lease> = (signal) => this.inner.grantLease(request, { signal });
+    return this.call({ method: 'grantLease', request }, send, options?.signal);
   }
 
-  watch(request: WatchRequest, options?: CallOptions): Watch {
-    return this.inner.watch(request, options);
+  keepAlive(request: LeaseId, options?: CallOptions): Promise<Lease> {
+    const send: Send<Lease> = (signal) => this.inner.keepAlive(request, { signal });
+    return this.call({ method: 'keepAlive', request }, send, options?.signal);
   }
 
-  grantLease(request: LeaseGrantRequest, options?: CallOptions): Promise<LeaseGrant> {
-    return this.inner.grantLease(request, options);
+  revokeLease(request: LeaseId, options?: CallOptions): Promise<Header> {
+    const send: Send<Header> = (signal) => this.inner.revokeLease(request, { signal });
+    return this.call({ method: 'revokeLease', request }, send, options?.signal);
   }
 
-  keepAlive(id: LeaseId, options?: CallOptions): Promise<LeaseRenewal> {
-    return this.inner.keepAlive(id, options);
+  leaseInfo(request: LeaseId, options?: CallOptions): Promise<Lease> {
+    const send: Send<Lease> = (signal) => this.inner.leaseInfo(request, { signal });
+    return this.call({ method: 'leaseInfo', request }, send, options?.signal);
   }
 
-  revokeLease(id: LeaseId, options?: CallOptions): Promise<Header> {
-    return this.inner.revokeLease(id, options);
-  }
-
-  leaseInfo(id: LeaseId, options?: CallOptions & { readonly keys?: boolean }): Promise<LeaseInfo> {
-    return this.inner.leaseInfo(id, options);
-  }
-
-  compact(
-    revision: Revision,
-    options?: CallOptions & { readonly physical?: boolean },
-  ): Promise<Header> {
-    return this.inner.compact(revision, options);
-  }
-
-  raiseEpoch(epochNumber: number, options?: RaiseOptions): Promise<Header> {
-    return this.inner.raiseEpoch(epochNumber, options);
-  }
-
-  status(options?: CallOptions): Promise<Status> {
-    return this.inner.status(options);
+  raiseEpoch(request: number, options?: RaiseOptions): Promise<Header> {
+    const send: Send<Header> = (signal) => this.inner.raiseEpoch(request, { ...options, signal });
+    return this.call({ method: 'raiseEpoch', request }, send, options?.signal);
   }
 
   close(): Promise<void> {

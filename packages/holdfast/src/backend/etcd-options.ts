@@ -35,7 +35,7 @@ export interface EtcdOptions {
   readonly onWarning?: ((message: string) => void) | undefined;
   /**
    * Maximum total size of undelivered events across all watches, in bytes. Above this limit,
-   * watches with slow readers are paused.
+   * a watch whose reader is behind drops its events and reads the current keys instead.
    * @beta
    * @default 32 MiB
    */

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { expect, test } from 'vitest';
-import { parseEtcdUrl } from '../../../etcd/src/kv/etcd/config.ts';
+import { parseEtcdUrl } from '../../../etcd/src/client/config.ts';
 import { openBackend } from './open.ts';
 
 test.each([

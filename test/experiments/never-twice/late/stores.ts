@@ -2,8 +2,9 @@
 
 import { etcdBackend } from '../../../../packages/etcd/src/backend/backend.ts';
 import type { Kv } from '../../../../packages/etcd/src/kv/contract.ts';
-import { openKv } from '../../../../packages/etcd/src/kv/open.ts';
+import { createFakeKv } from '../../../../packages/etcd/test/kv/fake-kv.ts';
 import { faultyKv } from '../../../../packages/etcd/test/kv/faults.ts';
+import { openKv } from '../../../../packages/etcd/test/kv/helpers.ts';
 import type { Backend } from '../../../../packages/holdfast/src/backend/contract.ts';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import type { ManualClock } from '../../../../packages/holdfast/src/base/clock.ts';
@@ -103,7 +104,7 @@ export function kvStore(url: string): Store {
     (plant: (kv: Kv) => Kv): Store['open'] =>
     async (traffic) => {
       const { time, rule } = traffic;
-      const kv = await openKv(url, isRealTime ? {} : time);
+      const kv = isRealTime ? await openKv(url) : createFakeKv(time);
       return {
         backend: etcdBackend(kv, time),
         connect: () =>

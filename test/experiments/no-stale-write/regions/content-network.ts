@@ -161,7 +161,6 @@ export class ContentNetwork {
   async #failOver(region: Region, editor: Region): Promise<void> {
     const members = new Members(this.#members.map(({ url }) => url));
     const { member } = await members.leader();
-    members.close();
     await this.#members[member]!.kill();
     const killedAtMs = performance.now();
     const replaced = region.replaceLeader();

@@ -13,15 +13,12 @@
  */
 
 import type { SessionId } from 'holdfast/backend';
-import { type Bytes, binaryString, utf8 } from 'holdfast/internal';
-import { leaseHex } from '../../kv/model/lease.ts';
-import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
-import type { LeaseId } from '../../kv/model/transaction.ts';
+import { type Bytes, utf8 } from 'holdfast/internal';
+import { leaseHex } from '../../kv/lease.ts';
+import { type KeyRange, prefixRange } from '../../kv/range.ts';
+import type { LeaseId } from '../../kv/transaction.ts';
 
 const LOCK_REQUEST_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
-const SESSION_KEY = /^(.*?)\.holdfast\/session\/([1-9a-f][0-9a-f]{0,15})\//s;
-/** Long enough for any namespace. The limit is needed because a server passes keys of any length. */
-const SESSION_PREFIX_BYTES_MAX = 4_096;
 
 export interface LockRequestKey {
   readonly name: string;
@@ -72,24 +69,6 @@ export function sessionKey(namespace: string, lease: LeaseId, rest: string): Byt
 /** The key of a note about a forced release, or the prefix of all notes for one lease. */
 export function noteKey(namespace: string, lease: LeaseId, note = ''): Bytes {
   return sessionKey(namespace, lease, `broken/${note}`);
-}
-
-/** All keys that `sessionKey` makes for one session. A Holdfast server lets the owner of the lease use them. */
-export interface SessionKeys {
-  readonly lease: LeaseId;
-  readonly namespace: Bytes;
-  readonly range: KeyRange;
-}
-
-export function parseSessionKey(key: Bytes): SessionKeys | undefined {
-  const match = SESSION_KEY.exec(binaryString(key.subarray(0, SESSION_PREFIX_BYTES_MAX)));
-  if (!match) return undefined;
-  const [{ length }, namespace, hex] = match;
-  return {
-    lease: BigInt(`0x${hex}`),
-    namespace: key.subarray(0, namespace!.length),
-    range: prefixRange(key.subarray(0, length)),
-  };
 }
 
 /** The id contains the epoch number, so that any process can recognize a session of an older epoch. */

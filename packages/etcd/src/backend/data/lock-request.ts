@@ -6,8 +6,7 @@
 
 import type { Identity, LockRequest, Mode } from 'holdfast';
 import { type Bytes, parseObject, text, utf8 } from 'holdfast/internal';
-import { startsWith } from '../../base/keys.ts';
-import type { Compare, Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
+import type { Compare, Header, KeyValue, Revision } from '../../kv/transaction.ts';
 import { formatSessionId, type LockRequestKey, parseLockRequestKey } from './keys.ts';
 
 export interface Description extends Partial<Identity> {
@@ -31,7 +30,7 @@ export interface StoredLockRequest extends Omit<LockRequestKey, 'lease'> {
 }
 
 const DESCRIPTION_START = utf8('{"holdfast":');
-/** A longer line is not parsed. Servers read lock requests too, and a client can store JSON that takes a second to parse. */
+/** We don't parse longer lines, because another client could store JSON that takes seconds to parse. */
 const LINE_BYTES_MAX = 16_384;
 const IDENTITY_LENGTH_MAX = 500;
 const NEWLINE = 0x0a;
@@ -56,7 +55,7 @@ export function encodeDescription(description: Description): Bytes {
 }
 
 function decodeDescription(bytes: Bytes): Description | undefined {
-  if (!startsWith(bytes, DESCRIPTION_START)) return undefined;
+  if (!DESCRIPTION_START.every((byte, at) => bytes[at] === byte)) return undefined;
   const head = bytes.subarray(0, LINE_BYTES_MAX);
   const end = head.indexOf(NEWLINE);
   const fields = parseObject(text(end < 0 ? head : head.subarray(0, end)));

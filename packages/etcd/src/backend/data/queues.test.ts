@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
-import type { KeyValue } from '../../kv/model/transaction.ts';
+import type { KeyValue } from '../../kv/transaction.ts';
 import { type Description, encodeDescription, parseLockRequest } from './lock-request.ts';
 import { findQueues } from './queues.ts';
 

@@ -7,7 +7,7 @@ import type { Mode } from 'holdfast';
 import type { Queue } from 'holdfast/backend';
 import { compareText } from 'holdfast/backend';
 import { text } from 'holdfast/internal';
-import type { Header, KeyValue } from '../../kv/model/transaction.ts';
+import type { Header, KeyValue } from '../../kv/transaction.ts';
 import { candidateKey } from './keys.ts';
 import {
   describeCandidate,

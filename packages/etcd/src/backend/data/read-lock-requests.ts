@@ -5,10 +5,10 @@
 
 import type { Hold } from 'holdfast/backend';
 import { type Bytes, text, utf8 } from 'holdfast/internal';
-import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
-import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
+import { type KeyRange, keyAfter } from '../../kv/range.ts';
+import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/transaction.ts';
 import { candidateKey, parseLockRequestKey, queueRange } from './keys.ts';
-import { parseLockRequest, type StoredLockRequest, toLockRequest } from './lock-request.ts';
+import { type StoredLockRequest, toLockRequest } from './lock-request.ts';
 import { describeCandidates, findHolders, findLockRequests } from './queues.ts';
 import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
 
@@ -64,46 +64,6 @@ export async function readHolder(txn: Txn, hold: Hold): Promise<StoredLockReques
     const { token, generation } = toLockRequest(lockRequest, header);
     return token === hold.token && generation === hold.generation;
   });
-}
-
-/** Reads one lock request, and whether an older one exists. For servers: it keeps only a page of keys and one other value in memory. */
-export async function readOneLockRequest(
-  txn: Txn,
-  name: string,
-  key: Bytes,
-): Promise<{
-  readonly header: Header;
-  readonly lockRequest?: StoredLockRequest;
-  readonly hasOlder?: boolean;
-}> {
-  const range = queueRange(name);
-  const oldest = {
-    ...range,
-    sortTarget: 'create',
-    sortOrder: 'ascend',
-    keysOnly: true,
-    limit: 1,
-  } as const;
-  const {
-    header,
-    kvs: [kv, first],
-  } = await read(txn, { key }, oldest);
-  const lockRequest = kv && first && parseLockRequest(kv);
-  if (!lockRequest) return { header };
-  if (first.createRevision === kv.createRevision) return { header, lockRequest };
-  for await (const page of listPossibleLockRequests(txn, range, (other) => other === name)) {
-    for (const other of page) {
-      if (other.createRevision >= kv.createRevision) continue;
-      const [found] = (await read(txn, { key: other.key })).kvs;
-      if (found?.createRevision === other.createRevision && parseLockRequest(found))
-        return { header, lockRequest, hasOlder: true };
-    }
-  }
-  // The lock request may have left the queue before the older ones did.
-  const [again] = (await read(txn, { key })).kvs;
-  return again?.createRevision === kv.createRevision && again.lease === kv.lease
-    ? { header, lockRequest }
-    : { header };
 }
 
 async function readLongRange(

@@ -10,9 +10,9 @@ import {
   type RecordUpdate,
 } from 'holdfast/backend';
 import { text, utf8 } from 'holdfast/internal';
-import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
-import { tokenAt } from '../../kv/model/token.ts';
-import type { Header, KeyValue } from '../../kv/model/transaction.ts';
+import { type KeyRange, keyAfter, prefixRange } from '../../kv/range.ts';
+import { tokenAt } from '../../kv/token.ts';
+import type { Header, KeyValue } from '../../kv/transaction.ts';
 import { isInternalKey, parseLockRequestKey, parseSessionId, queueRange } from './keys.ts';
 import { parseLockRequest } from './lock-request.ts';
 import { toQueues } from './queues.ts';
@@ -148,7 +148,7 @@ async function addTtls(
     const lease = await kv
       .leaseInfo(parseSessionId(session).lease, { signal })
       .catch(ignore('lease-not-found'));
-    if (lease) ttls.set(session, Math.round(lease.remainingTtlMs));
+    if (lease) ttls.set(session, Math.round(lease.ttlMs));
   };
   for (const sessions of inChunks([...ttls.keys()])) await Promise.all(sessions.map(readTtl));
   const withTtl = (lockRequest: LockRequest): LockRequest => ({

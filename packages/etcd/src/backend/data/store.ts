@@ -5,7 +5,7 @@
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { backendClosed, isTransient } from 'holdfast/backend';
-import { abortable, linkAbort } from 'holdfast/internal';
+import { linkAbort } from 'holdfast/internal';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import type {
   Header,
@@ -14,8 +14,8 @@ import type {
   RangeRequest,
   TxnRequest,
   TxnResult,
-} from '../../kv/model/transaction.ts';
-import type { WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
+} from '../../kv/transaction.ts';
+import type { WatchBatch, WatchRequest } from '../../kv/watch.ts';
 
 /** Sends a transaction. The caller decides about time limits and retries. */
 export type Txn = (request: TxnRequest) => Promise<TxnResult>;
@@ -84,26 +84,18 @@ export class Store {
     request: WatchRequest,
     epochNumber: number,
     signal: AbortSignal,
-  ): AsyncGenerator<WatchBatch, never> {
+  ): AsyncGenerator<WatchBatch> {
     const stop = linkAbort(signal, this.signal);
-    const watch = this.kv.watch(request);
     try {
-      const batches = watch[Symbol.asyncIterator]();
-      let batch: WatchBatch = { header: await abortable(watch.created, stop.signal), events: [] };
-      for (;;) {
+      for await (const batch of this.kv.watch(request, stop.signal)) {
         this.observe(batch.header);
         if (this.epochNumber !== epochNumber) throw newEpoch();
         yield batch;
-        const next = await abortable(batches.next(), stop.signal);
-        if (next.done)
-          throw new HoldfastError('unavailable', 'A watch on the store closed unexpectedly.');
-        batch = next.value;
       }
     } catch (error) {
       throw asTransient(error);
     } finally {
       stop.unlink();
-      watch.close().catch(() => {});
     }
   }
 
@@ -130,7 +122,7 @@ export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): 
   for (let at = 0; at < items.length; at += size) yield items.slice(at, at + size);
 }
 
-/** Whether the same request may succeed later. An operator ends `epoch-regressed`, and a server that stops cancels calls. */
+/** Whether the same request may succeed later. `epoch-regressed` lasts until an operator fixes it. */
 export function mayPass(error: unknown): boolean {
   return isTransient(error) || HoldfastError.is(error, 'epoch-regressed', 'cancelled');
 }
@@ -139,7 +131,7 @@ export function isOutdated(error: unknown): boolean {
   return HoldfastError.is(error) && OUTDATED.has(error.code);
 }
 
-/** Gives errors that a new call can overcome a code that the client knows as transient. */
+/** If starting over would fix an error, changes its code to `unavailable` so that the client retries. */
 export function asTransient(error: unknown): unknown {
   if (!isOutdated(error) && !HoldfastError.is(error, 'cancelled')) return error;
   const { message, outcome } = HoldfastError.from(error);

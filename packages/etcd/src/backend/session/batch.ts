@@ -6,7 +6,7 @@
 
 import { HoldfastError } from 'holdfast';
 import type { Operation, Result } from 'holdfast/backend';
-import { toLibraryError } from '../../kv/model/errors.ts';
+import { toLibraryError } from '../../kv/errors.ts';
 import { planOperation } from './operations.ts';
 import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';

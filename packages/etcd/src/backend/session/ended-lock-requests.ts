@@ -6,8 +6,8 @@
 
 import { sessionEnded } from 'holdfast/backend';
 import { parseObject, text } from 'holdfast/internal';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
+import { prefixRange } from '../../kv/range.ts';
+import type { Compare, KeyValue, Revision } from '../../kv/transaction.ts';
 import { noteKey } from '../data/keys.ts';
 import { foundIn, inChunks, read, type Txn } from '../data/store.ts';
 import { hasEnded, type Place } from './own-lock-requests.ts';

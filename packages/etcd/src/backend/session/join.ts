@@ -9,7 +9,7 @@ import {
   sessionEnded,
 } from 'holdfast/backend';
 import { utf8 } from 'holdfast/internal';
-import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
+import type { Compare, PlainOperation } from '../../kv/transaction.ts';
 import { queueRange } from '../data/keys.ts';
 import { encodeDescription } from '../data/lock-request.ts';
 import { isFree } from '../data/queues.ts';

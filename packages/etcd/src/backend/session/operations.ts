@@ -6,7 +6,7 @@
 import { HoldfastError } from 'holdfast';
 import type { Hold, LockRequestId, Operation, Result, WriteOperation } from 'holdfast/backend';
 import { crc32c, utf8 } from 'holdfast/internal';
-import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
+import type { Compare, PlainOperation } from '../../kv/transaction.ts';
 import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
 import {
   createdAt,

@@ -5,7 +5,7 @@
 
 import type { LockRequestId, Mailbox, Notice } from 'holdfast/backend';
 import { type Bytes, utf8 } from 'holdfast/internal';
-import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
+import type { LeaseId, Revision } from '../../kv/transaction.ts';
 import { candidateKey, lockRequestKey } from '../data/keys.ts';
 import type { Description } from '../data/lock-request.ts';
 

@@ -15,7 +15,7 @@ import { HoldfastError } from 'holdfast';
 import { type Result, type SessionId, sessionEnded } from 'holdfast/backend';
 import { type Bytes, EMPTY, equalBytes, utf8 } from 'holdfast/internal';
 import type { Capabilities } from '../../kv/contract.ts';
-import { prefixRange } from '../../kv/model/range.ts';
+import { prefixRange } from '../../kv/range.ts';
 import type {
   Compare,
   LeaseId,
@@ -29,8 +29,8 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../kv/model/transaction.ts';
-import { countBytes } from '../../kv/model/txn-contents.ts';
+} from '../../kv/transaction.ts';
+import { countBytes } from '../../kv/txn-contents.ts';
 import { sessionKey } from '../data/keys.ts';
 import type { Store, Txn } from '../data/store.ts';
 import { type Found, foundIn, ignore, read } from '../data/store.ts';
@@ -63,7 +63,7 @@ export interface Plan extends Step {
 
 /** The value of the sequence key after a transaction that only used up its number. */
 const SKIPPED = EMPTY;
-/** What the sequence, the epoch number, and a server in front of etcd add to a transaction. */
+/** Leaves room for the operations that the sequence and the epoch check add to a transaction. */
 const RESERVED_OPERATIONS = 10;
 
 /** Counts steps against the limits of one transaction. etcd adds up the longest list of each level. */
@@ -191,7 +191,7 @@ export class Sequence {
     });
   }
 
-  /** If the server may not check the permissions of nested steps, it finds their keys in a branch that never runs. */
+  /** If etcd may skip permission checks for nested steps, lists their keys in a branch that never runs. */
   async #writeAuthorized(request: NestedTransaction, steps: readonly Step[]): Promise<TxnResult> {
     const { write, store } = this.#session;
     if (!store.kv.capabilities.skipsNestedPermissions) return await write(request);

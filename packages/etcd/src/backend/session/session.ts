@@ -13,8 +13,8 @@ import {
   withOutcome,
 } from 'holdfast/backend';
 import { waitAtMost } from 'holdfast/internal';
-import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
-import { attachesLease } from '../../kv/model/txn-contents.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/transaction.ts';
+import { attachesLease } from '../../kv/txn-contents.ts';
 import type { Description } from '../data/lock-request.ts';
 import { asTransient, type Store, type Txn } from '../data/store.ts';
 import { BatchRun } from './batch-run.ts';
@@ -82,7 +82,7 @@ export class Session {
   readonly sendOnce: Txn = async (request) => {
     const answer = await waitAtMost(this.time.clock, this.#answerMsMax, this.#txn(request));
     if (!answer)
-      throw new HoldfastError('unavailable', "The server didn't respond in time.", {
+      throw new HoldfastError('unavailable', "etcd didn't respond in time.", {
         outcome: 'unknown',
       });
     return answer;

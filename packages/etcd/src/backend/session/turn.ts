@@ -14,14 +14,14 @@
 
 import { HoldfastError, type Mode } from 'holdfast';
 import { backoff, EMPTY, text } from 'holdfast/internal';
-import type { KeyRange } from '../../kv/model/range.ts';
+import type { KeyRange } from '../../kv/range.ts';
 import type {
   Compare,
   LeaseId,
   PutOperation,
   RangeOperation,
   Revision,
-} from '../../kv/model/transaction.ts';
+} from '../../kv/transaction.ts';
 import { queueRange } from '../data/keys.ts';
 import {
   createdAt,
@@ -59,7 +59,7 @@ export interface Ahead {
 export function newestKeys({ name, description: { mode } }: Place): RangeOperation {
   const { key, end } = queueRange(name);
   const limit = NEWEST_KEYS + (typeof mode === 'object' ? mode.permits : 0);
-  return { type: 'range', key, end, sortTarget: 'create', sortOrder: 'descend', limit };
+  return { type: 'range', key, end, newestFirst: true, limit };
 }
 
 /** Interprets the answer to `newestKeys`. Returns `undefined` if more of the queue must be read. */

@@ -13,15 +13,16 @@
  *
  * Control: a second register gets the same writes and accepts all of them.
  */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { WorkerPool } from '../../../../../test/experiments/one-holder/postgres/worker-pool.ts';
-import { type Etcd, startEtcdCluster } from '../../../../../test/support/servers/etcd.ts';
+import { type Etcd, etcdUrl, startEtcdCluster } from '../../../../../test/support/servers/etcd.ts';
 import { NETWORK_NEEDS, Network } from '../../../../../test/support/servers/network.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
-import { openKv } from '../../../src/kv/open.ts';
+import { prefixRange } from '../../../src/kv/range.ts';
+import { openKv, readKeys, readRevision } from '../../kv/helpers.ts';
 import { Consumer } from './etcd/consumer.ts';
 import { readHistory } from './etcd/etcdctl-history.ts';
 import { Members } from './etcd/members.ts';
@@ -84,16 +85,15 @@ async function prepare(context: Context): Promise<Setup> {
   const cluster = await startEtcdCluster(3, network ? { locations: network.locations } : {});
   const servers = [...cluster.members];
   context.cleanup(() => Promise.all(servers.map((server) => server.stop())));
-  const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
+  const url = etcdUrl(...cluster.members);
   const members = new Members(cluster.urls);
-  context.cleanup(() => members.close());
   const openClient = async (): Promise<Kv> => {
     const kv = await openKv(url);
     context.cleanup(() => kv.close());
     return kv;
   };
   const kv = await openClient();
-  const from = (await kv.status()).header.revision + 1;
+  const from = (await readRevision(kv)) + 1;
   const consumers = [new Consumer(kv, from), new Consumer(await openClient(), from)];
   const workers = new WorkerPool();
   context.cleanup(() => workers.end());
@@ -209,16 +209,16 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
   const { workers, kv, probe, servers, consumers, from, backMs } = setup;
   const { tally, lost } = workers;
   const found = new Map<string, number>();
-  let revision = 0;
+  let last = 0;
   for (const prefix of KEYS) {
-    const { kvs, header } = await kv.range(prefixRange(utf8(prefix)));
-    for (const kv of kvs) found.set(text(kv.key), kv.version);
-    revision = Math.max(revision, header.revision);
+    for (const { key, version, modRevision } of await readKeys(kv, prefixRange(utf8(prefix)))) {
+      found.set(text(key), version);
+      last = Math.max(last, modRevision);
+    }
   }
   const acknowledged = [...tally.acknowledged, ...probe.acknowledged];
   const missing = acknowledged.filter((key) => !found.has(key)).length;
   const duplicates = [...found.values()].filter((version) => version !== 1).length;
-  const last = Math.max(...(await lastRevisions(kv)));
   const expected = await readHistory(servers[0]!.url, from, last);
   let faultyWatches = 0;
   for (const consumer of consumers) {
@@ -263,19 +263,4 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
     },
     control: { broke: lost.open > 0, 'updates lost without the token': lost.open },
   };
-}
-
-/** The revision of the last change under each prefix. No watch reports anything later. */
-async function lastRevisions(kv: Kv): Promise<number[]> {
-  const found = await Promise.all(
-    KEYS.map((prefix) =>
-      kv.range({
-        ...prefixRange(utf8(prefix)),
-        sortTarget: 'mod',
-        sortOrder: 'descend',
-        limit: 1,
-      }),
-    ),
-  );
-  return found.map(({ kvs }) => kvs[0]?.modRevision ?? 0);
 }

@@ -4,7 +4,7 @@ import {
   type RegisterInput,
   type RegisterOutput,
   registerModel,
-} from '../../../../etcd/test/kv/register-model.ts';
+} from '../../../test/register-model.ts';
 import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
 
 type Input = { readonly kind: 'read' } | { readonly kind: 'write'; readonly value: number };

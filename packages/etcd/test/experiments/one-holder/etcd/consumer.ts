@@ -1,53 +1,37 @@
-/** Records every change that a watch reports, and resumes the watch after each failure. */
+/** Records every change that a watch reports. The watch has to survive every fault by itself. */
 
 import { text, utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { HoldfastError } from '../../../../../holdfast/src/model/errors.ts';
 import type { Kv } from '../../../../src/kv/contract.ts';
-import { prefixRange } from '../../../../src/kv/model/range.ts';
+import { prefixRange } from '../../../../src/kv/range.ts';
 
 export class Consumer {
   readonly events: string[] = [];
-  resumes = 0;
-  #next: number;
-  #stopped = false;
-  #close: () => Promise<void> = async () => {};
+  /** The revision of the latest change that the watch has reported. */
+  revision = 0;
+  readonly #stopping = new AbortController();
   readonly #done: Promise<void>;
 
   constructor(kv: Kv, from: number) {
-    this.#next = from;
-    this.#done = this.#run(kv);
+    this.#done = this.#run(kv, from);
     // `stop` reports the error later. Until then, keep it from crashing the process as an unhandled
     // rejection.
     this.#done.catch(() => {});
   }
 
-  get revision(): number {
-    return this.#next - 1;
-  }
-
   async stop(): Promise<void> {
-    this.#stopped = true;
-    await this.#close();
-    await this.#done;
+    this.#stopping.abort();
+    await this.#done.catch((error) => {
+      if (!HoldfastError.is(error, 'cancelled')) throw error;
+    });
   }
 
-  async #run(kv: Kv): Promise<void> {
-    while (!this.#stopped) {
-      const watch = kv.watch({ ...prefixRange(utf8('')), startRevision: this.#next });
-      watch.created.catch(() => {});
-      this.#close = () => watch.close();
-      try {
-        for await (const { header, events: changes } of watch) {
-          for (const { type, kv } of changes) {
-            this.events.push(`${kv.modRevision} ${type} ${text(kv.key)}`);
-          }
-          this.#next = header.revision + 1;
-        }
-      } catch (error) {
-        // If the experiment fails elsewhere, it closes its stores first.
-        if (HoldfastError.is(error, 'closed')) return;
-        if (!HoldfastError.is(error, 'unavailable')) throw error;
-        this.resumes++;
+  async #run(kv: Kv, startRevision: number): Promise<void> {
+    const request = { ...prefixRange(utf8('')), startRevision };
+    for await (const { events } of kv.watch(request, this.#stopping.signal)) {
+      for (const { type, kv: changed } of events) {
+        this.events.push(`${changed.modRevision} ${type} ${text(changed.key)}`);
+        this.revision = changed.modRevision;
       }
     }
   }

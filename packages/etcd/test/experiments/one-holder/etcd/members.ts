@@ -1,25 +1,20 @@
 /** Asks each member of a cluster for its leader, to detect elections and recovery. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { MaintenanceService } from '../../../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../../src/wire/net/client/grpc-client.ts';
 
 const RESPONSE_MS_MAX = 500;
 const POLL_MS = 25;
 
 interface View {
-  readonly self: bigint;
-  readonly leader: bigint;
+  readonly self: string;
+  readonly leader: string | undefined;
   readonly term: number;
 }
 
 export class Members {
-  readonly #clients: readonly GrpcClient[];
+  readonly #urls: readonly string[];
 
   constructor(urls: readonly string[]) {
-    this.#clients = urls.map((url) => {
-      const { hostname: host, port } = new URL(url);
-      return new GrpcClient({ host, port: Number(port), connectTimeoutMs: RESPONSE_MS_MAX });
-    });
+    this.#urls = urls;
   }
 
   /**
@@ -37,7 +32,7 @@ export class Members {
         const followers = views.filter(
           (other) => view && other?.leader === view.self && other.term === view.term,
         );
-        if (view && view.term > afterTerm && followers.length > this.#clients.length / 2) {
+        if (view && view.term > afterTerm && followers.length > this.#urls.length / 2) {
           return { member, term: view.term };
         }
       }
@@ -50,29 +45,30 @@ export class Members {
   async ready(withinMs = 30_000): Promise<void> {
     const until = performance.now() + withinMs;
     while (performance.now() < until) {
-      const leaders = new Set((await this.#ask()).map((view) => view?.leader ?? 0n));
-      if (leaders.size === 1 && !leaders.has(0n)) return;
+      const leaders = new Set((await this.#ask()).map((view) => view?.leader));
+      if (leaders.size === 1 && !leaders.has(undefined)) return;
       await pause(POLL_MS);
     }
     throw new Error(`the members did not agree on a leader within ${withinMs / 1_000} s`);
   }
 
-  close(): void {
-    for (const client of this.#clients) client.destroy();
-  }
-
   #ask(): Promise<(View | undefined)[]> {
-    return Promise.all(
-      this.#clients.map((client) =>
-        client
-          .unary(MaintenanceService.Status, {}, { effect: 'read', deadlineMs: RESPONSE_MS_MAX })
-          .then(({ header, leader, raftTerm }) => ({
-            self: header?.memberId ?? 0n,
-            leader,
-            term: Number(raftTerm),
-          }))
-          .catch(() => undefined),
-      ),
-    );
+    return Promise.all(this.#urls.map((url) => readView(url).catch(() => undefined)));
   }
+}
+
+/** Uses etcd's HTTP API, so that the client under test isn't also the observer. */
+async function readView(url: string): Promise<View> {
+  const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
+  const response = await fetch(`${url}/v3/maintenance/status`, {
+    method: 'POST',
+    body: '{}',
+    signal,
+  });
+  const { header, leader, raftTerm } = (await response.json()) as {
+    header: { member_id: string };
+    leader?: string;
+    raftTerm: string;
+  };
+  return { self: header.member_id, leader, term: Number(raftTerm) };
 }

@@ -1,0 +1,227 @@
+/** Tests the channel on real etcd with endpoints that fail, stall, or require credentials. */
+
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer } from 'node:net';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream';
+import { setTimeout } from 'node:timers/promises';
+import type { EtcdOptions } from 'holdfast';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { freePort, installed } from '../../../../test/support/servers/daemon.ts';
+import {
+  etcdctl,
+  etcdUrl,
+  startEtcd,
+  startEtcdCluster,
+} from '../../../../test/support/servers/etcd.ts';
+import { startProxy } from '../../../../test/support/servers/proxy.ts';
+import { within } from '../../../../test/support/waiting.ts';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { openKv, putKey, readKeys } from '../../test/kv/helpers.ts';
+import type { Kv } from '../kv/contract.ts';
+
+const NEVER = new AbortController().signal;
+
+async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
+  const kv = await openKv(url, options);
+  onTestFinished(() => kv.close());
+  return kv;
+}
+
+describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
+  it('an endpoint that refuses connections is skipped', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const kv = await opened(`etcd://127.0.0.1:${await freePort()},127.0.0.1:${server.port}`);
+    await putKey(kv, 'x');
+    expect(await readKeys(kv, 'x')).toHaveLength(1);
+  });
+
+  it('names the address and the reason when no member can be reached', async () => {
+    const address = `127.0.0.1:${await freePort()}`;
+    await expect(openKv(`etcd://${address}`, { callTimeout: 500 })).rejects.toMatchObject({
+      code: 'unavailable',
+      outcome: 'rejected',
+      message: `Can't connect to etcd at ${address}: connect ECONNREFUSED ${address}`,
+    });
+  });
+
+  it('sends a write to the next member if the current one died while the client was idle', async () => {
+    await using etcd = await startEtcd();
+    const proxy = await startProxy(etcd.port);
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port},127.0.0.1:${etcd.port}`);
+    await proxy.close();
+    // Give the client a moment to see that its connection was closed.
+    await setTimeout(250);
+    await putKey(kv, 'x');
+    expect(await readKeys(kv, 'x')).toMatchObject([{ version: 1 }]);
+  });
+
+  it("reports an unknown outcome, and doesn't retry, if a write's response is lost", async () => {
+    await using etcd = await startEtcd();
+    await using proxy = await startProxy(etcd.port);
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port},127.0.0.1:${etcd.port}`);
+    proxy.loseAnswers(/only-once/, 1);
+    await expect(putKey(kv, 'only-once')).rejects.toMatchObject({ outcome: 'unknown' });
+    await putKey(kv, 'after');
+    expect((await readKeys(kv, 'only-once'))[0]?.version ?? 1).toBe(1);
+  });
+
+  it('connects through a Unix socket', async () => {
+    await using etcd = await startEtcd();
+    const path = join(etcd.directory, 'socket');
+    const relay = createServer((socket) => pipeline(socket, connect(etcd.port), socket, () => {}));
+    onTestFinished(() => void relay.close());
+    await once(relay.listen(path), 'listening');
+    expect(await putKey(await opened(`etcd+unix:${path}`), 'x')).toBe(2);
+  });
+
+  it('logs in again when a watch or a renewal is the first to use an expired token', async () => {
+    const etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
+    onTestFinished(() => etcd.stop());
+    etcdctl(etcd, 'user', 'add', 'root:secret');
+    etcdctl(etcd, 'user', 'grant-role', 'root', 'root');
+    etcdctl(etcd, 'auth', 'enable');
+    const url = `etcd://root:secret@127.0.0.1:${etcd.port}`;
+    const [watching, renewing] = [await opened(url), await opened(url)];
+    const { id } = await renewing.grantLease({ ttlMs: 60_000 });
+    // The client only suspects a token that's at least a second old.
+    await setTimeout(1_000);
+    // Turning authentication off and on invalidates all tokens.
+    etcdctl(etcd, '--user', 'root:secret', 'auth', 'disable');
+    etcdctl(etcd, 'auth', 'enable');
+
+    const watch = watching.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await watch.next();
+    await expect.poll(() => renewing.keepAlive(id)).toMatchObject({ id });
+    await putKey(renewing, 'seen');
+    expect((await watch.next()).value.events).toHaveLength(1);
+  });
+
+  it('calls and watches move away from a stalled member', async () => {
+    const cluster = await startEtcdCluster();
+    onTestFinished(() => cluster.stop());
+    const [stalled] = cluster.members;
+    const url = etcdUrl(...cluster.members);
+    const kv = await opened(url, { attemptTimeout: 500 });
+    const watch = kv.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await watch.next();
+    await putKey(kv, 'x');
+    onTestFinished(() => stalled!.signal('SIGCONT'));
+    await stalled!.stopProcess();
+    // A read may be retried at another member, even if the stalled member was the leader.
+    await readKeys(kv, 'x');
+    const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
+    await putKey(other, 'seen');
+    expect((await watch.next()).value.events).toHaveLength(1);
+  });
+
+  it('replaces an unresponsive connection, even with a single endpoint', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
+    const direct = await opened(`etcd://127.0.0.1:${server.port}`);
+    const watch = kv.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await watch.next();
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    proxy.silence();
+    await expect(kv.keepAlive(id)).rejects.toMatchObject({ outcome: 'unknown' });
+    await kv.keepAlive(id);
+    await putKey(kv, 'x');
+    await putKey(direct, 'seen');
+    expect((await watch.next()).value.events).toHaveLength(1);
+  });
+
+  it('a renewal leaves a silent connection before its lease ends', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 600_000 });
+    const { id } = await kv.grantLease({ ttlMs: 3_000 });
+    proxy.silence();
+    await expect(kv.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
+  });
+
+  it('every call obeys its signal while the server is silent', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const at = `127.0.0.1:${proxy.port}`;
+    // This clock never advances, so only the signal can abort a call.
+    const clock = new ManualClock();
+    const kv = await opened(`etcd://${at}`, { clock });
+    proxy.silence();
+    const deaf = createServer(() => {}).listen(0, '127.0.0.1');
+    onTestFinished(() => void deaf.close());
+    await once(deaf, 'listening');
+    const { port } = deaf.address() as AddressInfo;
+    const aborting = new AbortController();
+    const { signal } = aborting;
+    const key = utf8('x');
+    const running = [
+      kv.txn({ success: [{ type: 'put', key }] }, { signal }),
+      kv.txn({ success: [{ type: 'range', key }] }, { signal }),
+      kv.keepAlive(1n, { signal }),
+      kv.raiseEpoch(1, { signal }),
+      openKv(`etcd://127.0.0.1:${port}`, { signal, clock }),
+      openKv(`etcd://user:secret@127.0.0.1:${port}`, { signal, clock }),
+    ];
+    aborting.abort();
+    const errors = await Promise.all(running.map((call) => call.catch((error: unknown) => error)));
+    for (const error of errors) expect(error).toMatchObject({ code: 'cancelled' });
+    await kv.close();
+  });
+
+  it('a write on a member that stalls is unknown, not repeated', async () => {
+    const cluster = await startEtcdCluster();
+    onTestFinished(() => cluster.stop());
+    const url = etcdUrl(...cluster.members);
+    const kv = await opened(url, {
+      attemptTimeout: 300,
+      callTimeout: '10m',
+    });
+    // All members are stalled, so a retry at another member would be visible in the final state.
+    const goOn = (): void => {
+      for (const member of cluster.members) member.signal('SIGCONT');
+    };
+    onTestFinished(goOn);
+    await Promise.all(cluster.members.map((member) => member.stopProcess()));
+    await expect(within(putKey(kv, 'once'), 'the failure')).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
+    goOn();
+    for (const one of cluster.urls)
+      await putKey(await opened(`etcd://${new URL(one).host}`), 'after');
+    const [found] = await readKeys(kv, 'once');
+    expect(found?.version ?? 1).toBe(1);
+  });
+
+  it('a token that the server no longer knows is replaced by a new login', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const ctl = (...args: string[]): void => void etcdctl(server, ...args);
+    ctl('user', 'add', 'root:secret');
+    ctl('user', 'grant-role', 'root', 'root');
+    const at = `127.0.0.1:${server.port}`;
+    const early = await opened(`etcd://root:secret@${at}`);
+    ctl('auth', 'enable');
+    await putKey(early, 'opened before access control was turned on');
+    const kv = await opened(`etcd://root:secret@${at}`);
+    await putKey(kv, 'x');
+    await expect(openKv(`etcd://root:wrong@${at}`)).rejects.toMatchObject({
+      code: 'unauthenticated',
+    });
+    await server.kill();
+    // etcd keeps simple tokens in memory only.
+    const again = await server.restart();
+    onTestFinished(() => again.stop());
+    const read = await Promise.all([1, 2, 3].map(() => readKeys(kv, 'x')));
+    expect(read.map(({ length }) => length)).toEqual([1, 1, 1]);
+    await putKey(kv, 'y');
+  });
+});

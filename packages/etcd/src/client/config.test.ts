@@ -1,0 +1,35 @@
+import type { EtcdOptions } from 'holdfast';
+import { expect, test } from 'vitest';
+import { hasRestrictedRights, parseEtcdUrl } from './config.ts';
+
+test('a URL lists endpoints, whose port is 2379 unless they name one', () => {
+  expect(parseEtcdUrl('etcd://a,b:1,[::1]:65535/').endpoints).toEqual([
+    { host: 'a', port: 2379 },
+    { host: 'b', port: 1 },
+    { host: '::1', port: 65_535 },
+  ]);
+});
+
+test.each(['a:0', 'a:65536', 'a:b', ':2379', '::1', 'a,'])('%s is not an endpoint', (hosts) => {
+  const refusal = {
+    code: 'invalid-argument',
+    message: expect.stringContaining('not a valid endpoint'),
+  };
+  expect(() => parseEtcdUrl(`etcd://${hosts}`)).toThrow(expect.objectContaining(refusal));
+});
+
+test('etcds uses TLS even without options for it', () => {
+  expect(parseEtcdUrl('etcd://a').tls).toBeUndefined();
+  expect(parseEtcdUrl('etcds://a').tls).toEqual({});
+  expect(parseEtcdUrl('etcds://a', { tls: { ca: 'ca' } }).tls).toEqual({ ca: 'ca' });
+});
+
+test.each<[EtcdOptions, boolean]>([
+  [{}, false],
+  [{ tls: { ca: 'ca' } }, false],
+  [{ user: 'app' }, true],
+  [{ tls: { cert: 'certificate' } }, true],
+  [{ tls: { pfx: 'archive' } }, true],
+])('the server may restrict the rights of a client with %j: %s', (options, isRestricted) => {
+  expect(hasRestrictedRights(parseEtcdUrl('etcd://a', options))).toBe(isRestricted);
+});

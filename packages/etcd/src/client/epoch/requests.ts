@@ -1,0 +1,175 @@
+/**
+ * Reads and raises the cluster's epoch number, and retries requests that failed because it was
+ * raised.
+ */
+
+import { type Clock, HoldfastError, type Token } from 'holdfast';
+import { checkRaise, revisionByClock, utf8 } from 'holdfast/internal';
+import type { RaiseOptions } from '../../kv/contract.ts';
+import { EPOCH_KEY } from '../../kv/own-keys.ts';
+import { tokenAt } from '../../kv/token.ts';
+import type { Compare, Header, Revision, TxnRequest, TxnResult } from '../../kv/transaction.ts';
+import type { Channel } from '../channel.ts';
+import { revisionOf, toTxnMessage } from '../grpc/convert.ts';
+import { RANGE, type ResponseHeader, TXN } from '../grpc/messages.ts';
+import { type EpochRaised, epochIn, withEpoch } from './comparison.ts';
+import { decodeEpoch, type Epoch, type StoredEpoch } from './epoch.ts';
+
+/** How many times to attempt a request while other clients keep raising the epoch number. */
+const ATTEMPTS = 8;
+
+interface Found {
+  readonly header: ResponseHeader | undefined;
+  readonly stored: StoredEpoch | undefined;
+}
+
+export class EpochRequests {
+  readonly #channel: Channel;
+  readonly #epoch: Epoch;
+  readonly #clock: Clock;
+  readonly #onReplaced: () => void;
+  #isChecking = false;
+
+  /**
+   * `onReplaced` is called when the epoch may have been replaced, so that earlier revisions are
+   * meaningless.
+   */
+  constructor(channel: Channel, epoch: Epoch, clock: Clock, onReplaced: () => void) {
+    this.#clock = clock;
+    this.#channel = channel;
+    this.#epoch = epoch;
+    this.#onReplaced = onReplaced;
+  }
+
+  /**
+   * Reads the newest revision and the current epoch number. Fails with `epoch-regressed` if the revision is below `seen`, until
+   * the epoch number is raised.
+   */
+  async readEnd(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
+    const epoch = this.#epoch;
+    const known = epoch.begin();
+    const start = { ...known, seen: Math.max(seen, known.seen) };
+    const { header, stored } = await this.#read(signal);
+    const revision = revisionOf(header);
+    const present = decodeEpoch(stored).epochNumber;
+    // Compare with `start.epochNumber`, because another request may have adopted the new epoch
+    // since `seen` was recorded.
+    const isRestored =
+      present > start.epochNumber && present >= epoch.epochNumber && revision < start.seen;
+    if (epoch.regressed ? present >= epoch.numberWanted : isRestored) {
+      this.#accept(header, stored);
+    } else {
+      epoch.confirm(header, start);
+      this.#adopt(stored);
+    }
+    return { ...epoch.header(header), epochNumber: epoch.epochNumber };
+  }
+
+  /**
+   * Checks in the background whether calls may continue (`Epoch`). They are refused until then. Switches
+   * to the next member, because the wrong epoch may be limited to the current member.
+   */
+  recheck(): void {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    this.#channel.failOver();
+    this.readEnd()
+      .catch(() => {})
+      .finally(() => {
+        this.#isChecking = false;
+      });
+  }
+
+  /** Raises the epoch number to at least `epochNumber`, and tokens to `above`; both also above an epoch that was replaced. */
+  async raise(epochNumber: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
+    checkRaise(epochNumber, above);
+    // Notices a restore that no earlier call has noticed.
+    await this.readEnd().catch(() => {});
+    const wanted = Math.max(epochNumber, this.#epoch.numberWanted);
+    checkRaise(wanted);
+    const known = Math.max(above, this.#epoch.regressed ? this.#epoch.highestToken : 0);
+    return this.#raiseKey(wanted, known, signal);
+  }
+
+  /** Sends a request that checks the epoch number, and retries if that number has increased. */
+  async send<T extends object>(
+    request: (epochNumber: Compare) => Promise<T | EpochRaised>,
+  ): Promise<T> {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const answer = await request(this.#epoch.epochUnchanged());
+      if (!('raisedEpoch' in answer)) return answer;
+      this.#adopt(answer.raisedEpoch);
+    }
+    throw new HoldfastError(
+      'conflict',
+      'The request failed because other clients keep raising the epoch number. Try again.',
+    );
+  }
+
+  /** Sends a transaction that only reads. The header of the answer has the current epoch number. */
+  async sendRead(
+    request: TxnRequest,
+    send: (request: TxnRequest) => Promise<TxnResult>,
+  ): Promise<TxnResult> {
+    const { header, succeeded, results } = await send(withEpoch(request));
+    this.#adopt(epochIn(results.at(-1)));
+    return {
+      header: this.#epoch.headerAt(header.revision),
+      succeeded,
+      results: results.slice(0, -1),
+    };
+  }
+
+  async #read(signal?: AbortSignal): Promise<Found> {
+    const options = { effect: 'read', signal } as const;
+    const { header, kvs } = await this.#channel.unary(RANGE, { key: EPOCH_KEY }, options);
+    return { header, stored: kvs[0] };
+  }
+
+  async #raiseKey(wanted: number, above: Token, signal: AbortSignal | undefined): Promise<Header> {
+    const key = EPOCH_KEY;
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const found = await this.#read(signal);
+      const stored = decodeEpoch(found.stored);
+      const newest = tokenAt(stored, revisionOf(found.header));
+      if (stored.epochNumber >= wanted && newest >= above)
+        return this.#raised(found.header, found.stored);
+      // The offset changes only with the epoch number, so that all tokens of a session have the same one.
+      const epochNumber = Math.max(wanted, stored.epochNumber + 1);
+      const next = Math.max(newest, above, revisionByClock(this.#clock.wall()));
+      const value = utf8(`${epochNumber} ${stored.tokenOffset + next - newest}`);
+      const modRevision = found.stored?.modRevision ?? 0;
+      const request = toTxnMessage({
+        compare: [{ key, target: 'mod', result: '=', value: modRevision }],
+        success: [{ type: 'put', key, value }],
+      });
+      const options = { effect: 'write', signal } as const;
+      const { header, succeeded } = await this.#channel.unary(TXN, request, options);
+      const revision = revisionOf(header);
+      if (succeeded) return this.#raised(header, { value, modRevision: revision });
+    }
+    throw new HoldfastError(
+      'conflict',
+      'The request failed because other clients keep raising the epoch number. Try again.',
+    );
+  }
+
+  #raised(header: ResponseHeader | undefined, kv: StoredEpoch | undefined): Header {
+    if (this.#epoch.regressed) this.#accept(header, kv);
+    else this.#epoch.adoptEpoch(kv);
+    return this.#epoch.header(header);
+  }
+
+  #accept(header: ResponseHeader | undefined, kv: StoredEpoch | undefined): void {
+    this.#epoch.accept(header);
+    this.#epoch.adoptEpoch(kv);
+    this.#onReplaced();
+  }
+
+  /** Adopts the stored epoch number. If it is higher, another client has raised it, probably after a restore. */
+  #adopt(kv: StoredEpoch | undefined): void {
+    const { epochNumber } = this.#epoch;
+    this.#epoch.adoptEpoch(kv);
+    if (this.#epoch.epochNumber > epochNumber) this.#onReplaced();
+  }
+}
