@@ -4,7 +4,7 @@
  */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { connect } from 'node:net';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
@@ -63,6 +63,16 @@ describe.skipIf(!installed('etcd') || process.platform !== 'linux')('a process e
     expect(await runToExit(url, `await locks.withLock('a', () => {}); ${close}`)).toBe(
       'finished\n',
     );
+  });
+
+  test('after closing its client, although grpc-js had scheduled a reconnect', async () => {
+    // This member drops its first connection, and would keep any later one open.
+    const member = createServer().once('connection', (socket) => socket.destroy());
+    onTestFinished(() => void member.close());
+    await once(member.listen(0, '127.0.0.1'), 'listening');
+    const url = `etcd://127.0.0.1:${(member.address() as AddressInfo).port},127.0.0.1:${etcd.port}`;
+    const body = 'await locks.close(); await new Promise((resolve) => setTimeout(resolve, 2_000));';
+    expect(await runToExit(url, body)).toBe('finished\n');
   });
 
   test('while its client is trying to resume a watch on a cluster that is down', async () => {

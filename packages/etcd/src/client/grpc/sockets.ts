@@ -39,6 +39,7 @@ export class MemberSockets {
 
   /** Destroys all sockets, including any that are still connecting. */
   destroy(): void {
+    this.#credentials.isDestroyed = true;
     // On Node 20, destroying a socket inside one of node:http2's callbacks can corrupt the heap.
     setImmediate(() => this.#aborting.abort());
   }
@@ -77,6 +78,7 @@ type ConnectorArguments = Parameters<ChannelCredentials['_createSecureConnector'
 /** Receives each socket once it's connected, moves it to the background, and adds TLS if needed. */
 class BackgroundCredentials extends ChannelCredentials {
   advice: string | undefined;
+  isDestroyed = false;
   readonly #host: string;
   readonly #tls: ConnectionOptions | undefined;
 
@@ -97,8 +99,10 @@ class BackgroundCredentials extends ChannelCredentials {
   _createSecureConnector(...args: ConnectorArguments): experimental.SecureConnector {
     return {
       ...ChannelCredentials.createInsecure()._createSecureConnector(...args),
-      // grpc-js calls this at the start of each connection attempt.
+      // grpc-js calls this at the start of each connection attempt. It can make one more attempt
+      // after it's closed, and nothing would ever close that socket.
       waitForReady: async () => {
+        if (this.isDestroyed) throw new Error('The connection has been closed.');
         this.advice = undefined;
       },
       connect: async (socket) => ({

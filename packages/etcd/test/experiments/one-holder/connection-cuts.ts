@@ -83,10 +83,6 @@ async function runWithCuts(context: Context, options: Options) {
   const outcomes = new Map<string, WriteOutcome>();
   const increments = { succeeded: 0, failed: 0 };
 
-  let isCutting = true;
-  const repeat = async (action: () => Promise<unknown>): Promise<void> => {
-    while (isCutting) await action();
-  };
   const writeNewKey = async (): Promise<void> => {
     const key = `keys/${outcomes.size}`;
     outcomes.set(key, 'unknown');
@@ -94,17 +90,16 @@ async function runWithCuts(context: Context, options: Options) {
     while (options.retriesUnknown && outcome === 'unknown') outcome = await write(kv, key, random);
     outcomes.set(key, outcome);
   };
-  const callers = [
-    ...Array.from({ length: WRITERS }, () => repeat(writeNewKey)),
-    ...Array.from({ length: LOCKERS }, () =>
-      repeat(async () => increments[await increment(locks)]++),
-    ),
-  ];
-  await Promise.all(
-    [kvProxy, lockProxy].map((proxy) => cutRepeatedly(proxy, options.cuts, random)),
-  );
-  isCutting = false;
-  await Promise.all(callers);
+  const { cuts } = options;
+  await Promise.all([
+    callWhileCutting(writeNewKey, { proxy: kvProxy, callers: WRITERS, cuts, random }),
+    callWhileCutting(async () => increments[await increment(locks)]++, {
+      proxy: lockProxy,
+      callers: LOCKERS,
+      cuts,
+      random,
+    }),
+  ]);
 
   const last = await putKey(direct, 'last');
   for (let i = 0; i < 600 && consumer.revision < last; i++) await sleep(50);
@@ -153,7 +148,10 @@ async function startServer({ cleanup }: Context, { usesTls }: Options) {
   const args = ['--cert-file', fileOf('c1.pem'), '--key-file', fileOf('c1.key')];
   return {
     etcd: await startEtcd({ scheme: 'https', args }),
-    urlOf: ({ port }: { port: number }) => `etcds://127.0.0.1:${port}?ca=${fileOf('ca.pem')}`,
+    // With TLS, Node.js sometimes misses that a connection was cut (ADR 246). Listing the member
+    // twice makes the client give up on it after `attemptTimeout`, as it would with a cluster.
+    urlOf: ({ port }: { port: number }) =>
+      `etcds://127.0.0.1:${port},127.0.0.1:${port}?ca=${fileOf('ca.pem')}`,
   };
 }
 
@@ -175,6 +173,26 @@ function increment(locks: LockClient): Promise<'succeeded' | 'failed'> {
       () => 'succeeded',
       () => 'failed',
     );
+}
+
+/** Keeps several callers repeating an action until the proxy has cut enough connections. */
+async function callWhileCutting(
+  action: () => Promise<unknown>,
+  {
+    proxy,
+    callers,
+    cuts,
+    random,
+  }: { proxy: TcpProxy; callers: number; cuts: number; random: Random },
+): Promise<void> {
+  let isCutting = true;
+  const cutting = cutRepeatedly(proxy, cuts, random).finally(() => {
+    isCutting = false;
+  });
+  const calling = Array.from({ length: callers }, async () => {
+    while (isCutting) await action();
+  });
+  await Promise.all([cutting, ...calling]);
 }
 
 /** Only counts a cut if there was a connection to cut. Half of the cuts are TCP resets. */
