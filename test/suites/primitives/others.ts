@@ -1,4 +1,7 @@
-/** Tests barriers, counters, stocks, groups, unique claims, views, transactions, and new epochs. */
+/**
+ * Tests barriers, counters, stocks, groups, unique claims, views, transactions, cells, and new
+ * epochs.
+ */
 
 import type { GroupEvent } from '../../../packages/holdfast/src/client/primitives/group.ts';
 import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
@@ -12,6 +15,7 @@ export function otherCases(): readonly PrimitiveCase[] {
     ...STOCKS.map((one) => ({ group: 'stock', ...one })),
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
     ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
+    ...CELLS.map((one) => ({ group: 'compare-and-set', ...one })),
     ...EPOCHS.map((one) => ({ group: 'a restored backend', ...one })),
     ...REFUSALS.map((one) => ({ group: 'refusals of guards', ...one })),
   ];
@@ -239,16 +243,79 @@ const DATA = [
       await expectError(write(), 'lock-lost');
     },
   },
+];
+
+const CELLS = [
   {
-    name: 'compare-and-set changes a key only from the version it was read at',
+    name: 'changes a cell only if it still has the version that was read',
     run: async (world: World) => {
       const cell = world.client().cell('cell');
       expectEqual(await cell.get(), undefined);
-      const first = await cell.compareAndSet(0, 'a');
-      expectTrue(first !== undefined, 'created');
+      expectEqual(await cell.compareAndSet(1, 'a'), undefined);
+      const first = (await cell.compareAndSet(0, 'a'))!;
       expectEqual(await cell.compareAndSet(0, 'b'), undefined);
-      expectTrue((await cell.compareAndSet(first ?? 0, 'b')) !== undefined, 'changed');
+      expectEqual(await cell.get(), { key: 'cell', value: 'a', version: first });
+      const second = (await cell.compareAndSet(first, 'b'))!;
+      expectTrue(second > first, 'a higher version');
+      expectEqual(await cell.compareAndSet(first, 'c'), undefined);
       expectEqual(await cell.update((value) => `${value}c`), 'bc');
+    },
+  },
+  {
+    name: 'lets exactly one of several concurrent writers succeed',
+    run: async (world: World) => {
+      const names = ['a', 'b', 'c', 'd'];
+      const cell = world.client().cell('cell');
+      const read = (await cell.compareAndSet(0, 'start'))!;
+      const writes = names.map((name) => world.client(name).cell('cell').compareAndSet(read, name));
+      const versions = await world.finish(Promise.all(writes), 'the writes');
+      const winners = names.filter((_, at) => versions[at] !== undefined);
+      expectEqual(winners, [(await cell.get())?.value]);
+    },
+  },
+  {
+    name: 'rejects an old version even if the cell was deleted and has the same value again',
+    run: async (world: World) => {
+      const locks = world.client();
+      const cell = locks.cell('cell');
+      const first = (await cell.compareAndSet(0, 'a'))!;
+      await locks.transact((transaction) => transaction.delete('cell'));
+      expectEqual(await cell.compareAndSet(first, 'b'), undefined);
+      expectTrue((await cell.compareAndSet(0, 'a'))! > first, 'a higher version');
+      expectEqual(await cell.compareAndSet(first, 'b'), undefined);
+    },
+  },
+  {
+    name: 'reports success, and not a conflict with itself, if its response is lost',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('a');
+      const cell = client.cell('cell');
+      const first = (await cell.compareAndSet(0, 'a'))!;
+      const sent = connection.calls('apply');
+      loseWriteAnswers(connection, 1);
+      const version = await world.finish(cell.compareAndSet(first, 'b'), 'the retry');
+      expectTrue(connection.calls('apply') >= sent + 2, 'the write was sent twice');
+      expectEqual(await cell.get(), { key: 'cell', value: 'b', version });
+    },
+  },
+  {
+    name: 'reports an unknown outcome if it gives up without a response, and is safe to repeat',
+    run: async (world: World) => {
+      const { client, connection } = world.connect('a');
+      const [cell, observed] = [client.cell('cell'), world.client('b').cell('cell')];
+      const first = (await cell.compareAndSet(0, 'a'))!;
+      const losses = connection.inject(onMethod('apply', dropResponse()));
+      const controller = new AbortController();
+      const outcome = cell
+        .compareAndSet(first, 'b', { signal: controller.signal })
+        .catch((error) => error.outcome);
+      while ((await observed.get())?.value !== 'b') await world.advance(world.ttlMs / 20);
+      controller.abort();
+      expectEqual(await world.finish(outcome, 'the call to give up'), 'unknown');
+      losses.uninstall();
+      const applied = await observed.get();
+      expectEqual(await world.finish(cell.compareAndSet(first, 'b'), 'the repeat'), undefined);
+      expectEqual(await observed.get(), applied);
     },
   },
 ];

@@ -9,7 +9,7 @@ import { type WaitOptions, withLimits } from '../limits.ts';
 import { write } from '../write.ts';
 import { checkKey, type Transaction, transact } from './transact.ts';
 
-/** @beta */
+/** A string in the lock backend that many processes can change without losing an update. @beta */
 export class Cell {
   readonly #key: string;
   readonly #context: ClientContext;
@@ -20,6 +20,7 @@ export class Cell {
     this.#context = context;
   }
 
+  /** Returns the latest value and its version, or `undefined` if the cell doesn't exist. */
   async get(options: WaitOptions = {}): Promise<StoredRecord | undefined> {
     const { reader, namespace } = this.#context;
     const record = await withLimits(this.#context, options, (signal) =>
@@ -29,20 +30,31 @@ export class Cell {
   }
 
   /**
-   * Sets the value if the record still has `version`. Pass 0 to require that it doesn't exist.
-   * Returns the new version, or `undefined` on a conflict. Restoring a backup may change versions,
-   * so use `update` instead of holding on to a version for long.
-   * @internal
+   * Sets the value, but only if the cell hasn't been written since you read it. Pass the `version`
+   * that `get` returned, or 0 to create a cell that doesn't exist yet. Returns the new version, or
+   * `undefined` if the cell has a different version, in which case nothing was written.
+   *
+   * If a response is lost, Holdfast retries without applying the write twice. But if the call times
+   * out, is aborted, or loses its session first, it can throw an error whose `outcome` is
+   * `'unknown'`. The write may then have been applied, or may still be applied later. It's safe to
+   * repeat the call with the same version, because at most one of the two can succeed. If the
+   * repeated call returns `undefined`, read the cell to see whose write won.
+   *
+   * Throws `invalid-argument` unless `version` is a non-negative integer and `value` is a string.
+   * Don't store versions for later, because restoring a backup can change them.
+   *
+   * @example
+   * const current = await cell.get();
+   * const version = await cell.compareAndSet(current?.version ?? 0, 'blue');
+   * if (version === undefined) console.log('Someone else changed it first.');
+   * @beta
    */
   async compareAndSet(
     version: Token,
     value: string,
     options: WaitOptions = {},
   ): Promise<Token | undefined> {
-    if (!(Number.isSafeInteger(version) && version >= 0)) {
-      const text = `compareAndSet(version, value): expected the version from \`get\`, or 0 for a new key, got the ${typeof version} ${version}`;
-      throw invalidArgument(text);
-    }
+    checkVersion(version);
     const key = this.#context.namespace + this.#key;
     const request = {
       expect: [{ key, version }],
@@ -64,4 +76,12 @@ export class Cell {
     };
     return transact(this.#context, callback, options);
   }
+}
+
+function checkVersion(version: Token): void {
+  if (Number.isSafeInteger(version) && version >= 0) return;
+  const got = typeof version === 'number' ? version : `a value of type ${typeof version}`;
+  throw invalidArgument(
+    `compareAndSet(version, value): expected the version that \`get\` returned, or 0 for a new cell, got ${got}`,
+  );
 }

@@ -66,8 +66,9 @@ export class View implements AsyncDisposable {
   }
 
   /**
-   * Yields the view after each change, until the view or the client closes. Changes in quick
-   * succession may be combined.
+   * Yields the view once it has loaded, and again whenever it changes, until the view or the client
+   * closes. Changes that happen in quick succession, while your loop is busy, or while the client is
+   * disconnected are merged, so you see the latest state rather than every write.
    */
   changes(options: ObserveOptions = {}): AsyncGenerator<this, void, undefined> {
     return whileOpen(this.#context, options, (signal) => this.#changes(signal));
