@@ -72,10 +72,12 @@ function print(label: string, results: Report['results']): void {
 }
 
 function printSideBySide({ results, control }: Report, columns: Story['columns']): void {
+  const names = new Set([...Object.keys(results), ...Object.keys(control)]);
+  const width = Math.max(34, ...[...names].map(({ length }) => length));
   const row = (...cells: [string, string, string]): void =>
-    console.log(`  ${cells[0].padEnd(34)} ${cells[1].padStart(16)} ${cells[2].padStart(16)}`);
+    console.log(`  ${cells[0].padEnd(width)} ${cells[1].padStart(16)} ${cells[2].padStart(16)}`);
   row('', ...(columns ?? (['with the guard', 'without'] as const)));
-  for (const name of new Set([...Object.keys(results), ...Object.keys(control)])) {
+  for (const name of names) {
     row(name, format(results[name]), format(control[name]));
   }
 }

@@ -1,17 +1,18 @@
-// Adds a host to a list, using an ordinary etcd client that doesn't know it's talking to Holdfast.
-import { Etcd3 } from 'etcd3';
+// Adds a host to a shared list with compare-and-set, so concurrent writers can't lose an update.
+import { connect } from 'holdfast';
 
 const host = process.argv[2] ?? 'web-1';
-const etcd = new Etcd3({ hosts: process.env.ETCD_URL ?? 'http://127.0.0.1:2379' });
+
+await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
+const cell = locks.cell('config/hosts');
 
 for (;;) {
-  const [present] = (await etcd.get('backends').exec()).kvs;
-  const hosts = present ? `${present.value},${host}` : host;
-  const { succeeded } = await etcd
-    .if('backends', 'Mod', '==', present?.mod_revision ?? 0)
-    .then(etcd.put('backends').value(hosts))
-    .commit();
-  console.log(succeeded ? `stores ${hosts}` : 'finds the list changed, and reads it again');
-  if (succeeded) break;
+  const current = await cell.get();
+  const hosts = current ? `${current.value},${host}` : host;
+  const version = await cell.compareAndSet(current?.version ?? 0, hosts);
+  if (version !== undefined) {
+    console.log(`stores ${hosts} as version ${version}`);
+    break;
+  }
+  console.log('finds that the list has changed, and reads it again');
 }
-etcd.close();

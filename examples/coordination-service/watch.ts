@@ -1,12 +1,20 @@
-// Prints every change under hosts/ with its revision. Pass a revision to catch up from there.
-import { Etcd3 } from 'etcd3';
+// Prints the list whenever it changes, and reports hosts that join, leave, or fail.
+import { connect } from 'holdfast';
 
-const revision = process.argv[2] ?? '0'; // 0 means from now on
-const etcd = new Etcd3({ hosts: process.env.ETCD_URL ?? 'http://127.0.0.1:2379' });
+await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 
-const watcher = etcd.watch().prefix('hosts/').startRevision(revision).watcher();
-watcher.on('connected', () => console.log('is watching'));
-watcher.on('put', ({ key, mod_revision }) => console.log(`revision ${mod_revision}: ${key} is up`));
-watcher.on('delete', ({ key, mod_revision }) =>
-  console.log(`revision ${mod_revision}: ${key} is down`),
-);
+async function watchList(): Promise<void> {
+  await using config = locks.view('config/');
+  for await (const view of config.changes()) {
+    const list = view.get('config/hosts');
+    console.log(list ? `sees ${list.value} as version ${list.version}` : 'sees no list yet');
+  }
+}
+
+async function watchHosts(): Promise<void> {
+  for await (const { type, member } of locks.group('hosts').events()) {
+    console.log(`reports that ${member.value} ${type}`);
+  }
+}
+
+await Promise.all([watchList(), watchHosts()]);

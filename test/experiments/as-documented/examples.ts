@@ -20,7 +20,8 @@ const stories = all.filter(({ isStandalone }) => !isStandalone);
 
 export const experiment: Experiment = {
   about: 'each example survives a fault, and breaks when its protection is removed',
-  needs: Object.assign({}, ...stories.map(({ needs }) => needs)),
+  // A story skips its optional etcd part if etcd is missing, but the proof has to run it.
+  needs: Object.assign({ etcd: 'etcd-server' }, ...stories.map(({ needs }) => needs)),
   async run(context) {
     const names = context.options.only
       ? String(context.options.only).split(',')

@@ -8,6 +8,9 @@ export interface CuttableProxy {
   cut(): void;
   /** Delivers requests, and holds their answers back. */
   cutAnswers(): void;
+  /** Calls `cutAnswers` as soon as a client sends this text, so that request gets no response. */
+  cutAnswersAfter(text: string): void;
+  readonly areAnswersCut: boolean;
   heal(): void;
   /** Closes all connections, and loses the data that was held back. */
   reset(): void;
@@ -20,6 +23,10 @@ export async function startCuttableProxy(
   const sockets = new Set<Socket>();
   const answering = new Set<Socket>();
   let connected = true;
+  let trigger: string | undefined;
+  const cutAnswers = (): void => {
+    for (const socket of answering) socket.pause();
+  };
   const forward = (socket: Socket, other: Socket): void => {
     sockets.add(socket);
     socket.on('error', () => {});
@@ -32,6 +39,9 @@ export async function startCuttableProxy(
   };
   const server = createServer((near) => {
     const far = createConnection(targetPort, '127.0.0.1');
+    near.on('data', (chunk) => {
+      if (trigger && chunk.includes(trigger)) cutAnswers();
+    });
     forward(near, far);
     forward(far, near);
     answering.add(far);
@@ -49,8 +59,12 @@ export async function startCuttableProxy(
       connected = false;
       for (const socket of sockets) socket.pause();
     },
-    cutAnswers: () => {
-      for (const socket of answering) socket.pause();
+    cutAnswers,
+    cutAnswersAfter: (text) => {
+      trigger = text;
+    },
+    get areAnswersCut() {
+      return [...answering].some((socket) => socket.isPaused());
     },
     heal: () => {
       connected = true;

@@ -1,80 +1,144 @@
 /**
- * Two etcd clients race to change one key on `holdfast server run`, and a third continues after the
- * server is killed. Then a host dies, and two watchers must see the same changes in the same order.
+ * Three writers change one list while two watchers follow it. In the middle of one write, a host
+ * freezes, another host is killed, and the backend loses the process that was in charge of it.
  */
-import type { Results } from '../../../../scripts/experiment.ts';
+import type { Context, Results } from '../../../../scripts/experiment.ts';
+import { stopProcess } from '../../../support/servers/daemon.ts';
 import { eventually } from '../../../support/waiting.ts';
 import type { Application } from './support/application.ts';
-import { startServer } from './support/services.ts';
+import type { Program } from './support/program.ts';
+import { startMembers, urlOf } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
-/** Five times the TTL in heartbeat.ts. */
-const EXPIRY_MS_MAX = 10_000;
+/** More than three times the TTL in host.ts. */
+const REPORT_MS_MAX = 20_000;
+const SLOW_CLOCK = '--import=data:text/javascript,{const{now}=Date;Date.now=()=>now()-3600000}';
 
 export const story = defineStory({
   name: 'coordination-service',
-  about: 'etcd clients use compare-and-set, leases, and watches without missing a change',
+  about: 'compare-and-set, ordering, failure detection, and notifications survive a failover',
   columns: ['as written', 'changed'],
+  parts: [
+    { name: 'directory', drive: driveOnDirectory },
+    { name: 'etcd', requires: 'etcd', drive: driveOnEtcd },
+  ],
   expected: {
-    'hosts after a restart': 'b,a,c',
-    'the dead host is reported': true,
-    'both watchers see one order': true,
+    'the list': 'b,a,c',
+    'writes in version order': 'b a c',
+    'hosts reported as failed': 'a,b',
+    'the frozen host is reported': true,
+    'watchers that kept up, in order': 2,
   },
   controls: [
     {
-      change: 'the transaction accepts any revision',
-      edits: [['register.ts', "'==', present?.mod_revision ?? 0", "'>', -1"]],
-      harm: { 'hosts after a restart': 'a,c' },
+      change: 'a writer overwrites the list, whichever version it has',
+      edits: [['register.ts', 'current?.version', '(await cell.get())?.version']],
+      harm: { 'the list': 'a,c' },
     },
     {
-      change: "the host's key isn't attached to its lease",
-      edits: [['heartbeat.ts', 'lease.put', 'etcd.put']],
-      harm: { 'the dead host is reported': false },
+      change:
+        "writers number their changes with their own clocks instead of the backend's versions",
+      edits: [['register.ts', '{version}', '{Date.now()}']],
+      harm: { 'writes in version order': 'c b a' },
     },
     {
-      change: "a watcher that connects late doesn't catch up from a revision",
-      edits: [['watch.ts', '.startRevision(revision)', '']],
-      harm: { 'both watchers see one order': false },
+      change: "a host's session lasts an hour without being renewed",
+      edits: [['host.ts', "'6s'", "'1h'"]],
+      harm: { 'the frozen host is reported': false },
+    },
+    {
+      change: 'a watcher reads the list once instead of following its changes',
+      edits: [['watch.ts', 'config.changes()', '[config.ready().then(() => config)]']],
+      harm: { 'watchers that kept up, in order': 0 },
     },
   ],
-  async drive(app) {
-    const { program, port } = await startServer(app, './data');
-    app.env.ETCD_URL = `http://127.0.0.1:${port}`;
-    await app.overtake(
-      { line: 'etcd.if' },
-      ['host-a', 'register.ts a'],
-      ['host-b', 'register.ts b'],
-    );
-    program.child.kill('SIGKILL');
-    await program.ended();
-    app.say('is killed and restarted', 'server');
-    app.env.ETCD_URL = `http://127.0.0.1:${(await startServer(app, './data')).port}`;
-    return {
-      'hosts after a restart': /stores (.*)/.exec(await app.run('host-c', 'register.ts c'))![1]!,
-      ...(await watchHostDie(app)),
-    };
-  },
 });
 
-async function watchHostDie(app: Application): Promise<Results> {
-  const early = app.start('early', 'watch.ts');
-  await early.printed(/is watching/);
-  const host = app.start('host-a', 'heartbeat.ts a');
-  const [, revision] = await early.printed(/revision (\d+): hosts\/a is up/);
-  host.child.kill('SIGKILL');
-  app.say('is killed', 'host-a');
-  const late = app.start('late', `watch.ts ${revision}`);
-  await late.printed(/is watching/);
-  const isReported = () => early.output.includes('hosts/a is down');
-  await eventually(isReported, 'the expiry', EXPIRY_MS_MAX).catch(() => {});
+/** The first process to open a directory owns it and serves the others, and that's host a. */
+function driveOnDirectory(app: Application): Promise<Results> {
+  return drive(app, async () => app.say('has lost its owner, host-a', 'directory'));
+}
 
-  // Changes arrive in order, so a watcher that has seen this one has seen everything before it.
-  app.start('host-b', 'heartbeat.ts b');
-  const [first, second] = await Promise.all(
-    [early, late].map(async (watcher) => (await watcher.printed(/revision.*hosts\/b is up/s))[0]),
-  );
+async function driveOnEtcd(app: Application, context: Context): Promise<Results> {
+  const members = await startMembers(context);
+  app.env.HOLDFAST_URL = urlOf(members);
+  return await drive(app, async () => {
+    await members[0]!.kill();
+    app.say('has lost its leader, which every client was connected to', 'etcd');
+  });
+}
+
+async function drive(app: Application, failBackend: () => Promise<void>): Promise<Results> {
+  const killed = await startHost(app, 'a');
+  const [frozen] = await Promise.all([startHost(app, 'b'), startHost(app, 'c')]);
+  const watchers = await Promise.all([startWatcher(app, 1), startWatcher(app, 2)]);
+
+  const slow = app.start('writer-a', 'register.ts a', { pauseAt: { line: 'compareAndSet' } });
+  await slow.paused();
+  const b = await app.run('writer-b', 'register.ts b');
+  await stopProcess(frozen.child.pid!);
+  app.say('freezes', 'host-b');
+  killed.child.kill('SIGKILL');
+  app.say('is killed', 'host-a');
+  await failBackend();
+  await slow.resume();
+  const a = await slow.succeeded();
+  app.say("has a clock that's an hour behind", 'writer-c');
+  const c = await app.run('writer-c', 'register.ts c', { env: { NODE_OPTIONS: SLOW_CLOCK } });
+
+  const writes = [b, a, c].flatMap(findLists);
+  const { list } = writes.at(-1)!;
+  const isInformed = ({ output }: Program): boolean =>
+    output.includes(`sees ${list} `) && findFailures(output).length >= 2;
+  // In two of the controls, the watchers never find out.
+  await eventually(() => watchers.every(isInformed), 'the reports', REPORT_MS_MAX).catch(() => {});
+  const failures = watchers.map(({ output }) => findFailures(output).join());
   return {
-    'the dead host is reported': isReported(),
-    'both watchers see one order': first === second,
+    'the list': list,
+    'writes in version order': writes
+      .toSorted((one, other) => one.version - other.version)
+      .map((write) => write.list.at(-1))
+      .join(' '),
+    'hosts reported as failed': [...new Set(failures)].join(' or '),
+    'the frozen host is reported': failures.some((hosts) => hosts.includes('b')),
+    'watchers that kept up, in order': watchers.filter((one) => hasKeptUp(one, writes)).length,
   };
+}
+
+async function startHost(app: Application, name: string): Promise<Program> {
+  const host = app.start(`host-${name}`, `host.ts ${name}`);
+  await host.printed(/is up/);
+  return host;
+}
+
+async function startWatcher(app: Application, number: number): Promise<Program> {
+  const watcher = app.start(`watcher-${number}`, 'watch.ts');
+  await watcher.printed(/sees no list/);
+  await watcher.printed(/(joined.*){3}/s);
+  return watcher;
+}
+
+interface VersionedList {
+  readonly list: string;
+  readonly version: number;
+}
+
+function findLists(output: string): VersionedList[] {
+  return [...output.matchAll(/(\S+) as version (\d+)/g)].map(([, list, version]) => ({
+    list: list!,
+    version: Number(version),
+  }));
+}
+
+function findFailures(output: string): string[] {
+  return (output.match(/\w+(?= failed$)/gm) ?? []).sort();
+}
+
+/** A watcher may skip or repeat a write, but it must never go backward, and must reach the last one. */
+function hasKeptUp({ output }: Program, writes: readonly VersionedList[]): boolean {
+  const positions = findLists(output).map(({ list, version }) =>
+    writes.findIndex((write) => write.list === list && write.version === version),
+  );
+  const isInOrder = positions.every((position, at) => position >= (positions[at - 1] ?? 0));
+  return isInOrder && positions.at(-1) === writes.length - 1;
 }

@@ -1,11 +1,12 @@
 /** People ask two servers for the same name, while one of the servers is cut off from the backend. */
+import { startEtcd } from '../../../support/servers/etcd.ts';
 import { startCuttableProxy } from '../../support/partition.ts';
-import { startServer } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'unique-user-name',
   about: "two people can't register the same user name during a network partition",
+  needs: { etcd: 'etcd-server' },
   columns: ['waiting', 'confirming'],
   expected: { 'owners of "ada"': 1, 'owners of "dora"': 1 },
   controls: [
@@ -16,7 +17,8 @@ export const story = defineStory({
     },
   ],
   async drive(app, context) {
-    const { port } = await startServer(app);
+    const { port, stop } = await startEtcd();
+    context.cleanup(stop);
     const network = await startCuttableProxy(context, port);
     const owners = { ada: new Set<string>(), dora: new Set<string>() };
     const open = async (city: string, backendPort: number) => {

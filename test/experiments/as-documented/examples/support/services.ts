@@ -1,13 +1,10 @@
-/**
- * Starts servers that several stories need. Holdfast's own servers run from the package tarball.
- */
-import { resolve } from 'node:path';
+/** Starts servers that several stories need. Witnesses run from the package tarball. */
 import type { Context } from '../../../../../scripts/experiment.ts';
-import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { freePortRange } from '../../../../support/servers/daemon.ts';
+import { type Etcd, startEtcdCluster } from '../../../../support/servers/etcd.ts';
 import { type Postgres, startPostgres } from '../../../../support/servers/postgres.ts';
+import { findLeader } from '../../../support/backends.ts';
 import type { Application } from './application.ts';
-import type { Program } from './program.ts';
 
 export const POSTGRES_NEEDS = { initdb: 'postgresql' } as const;
 
@@ -18,24 +15,16 @@ export async function startDatabase(app: Application, { cleanup }: Context): Pro
   return database;
 }
 
-/** Starts the program behind `npm run cluster`, and returns the URL that it tells the user to export. */
-export async function startCluster(app: Application, { cleanup }: Context): Promise<string> {
-  const command = [process.execPath, ...SOURCE_FLAGS, resolve('examples/majority-quorum/serve.ts')];
-  const program = app.start('cluster', command, { isQuiet: true });
-  // Unlike SIGKILL, this lets the program stop its etcd members.
-  cleanup(() => program.stop());
-  return (await program.printed(/export HOLDFAST_URL=(\S+)\n/))[1]!;
+/** Starts three etcd members and lists the leader first, so that clients connect to it. */
+export async function startMembers({ cleanup }: Context): Promise<Etcd[]> {
+  const { members, stop } = await startEtcdCluster();
+  cleanup(stop);
+  const leader = await findLeader(members);
+  return [leader, ...members.filter((member) => member !== leader)];
 }
 
-export async function startServer(
-  app: Application,
-  store = 'memory:',
-): Promise<{ program: Program; port: number }> {
-  const program = app.start('server', `holdfast server run --listen 0 --store ${store}`, {
-    isQuiet: true,
-  });
-  const [, port] = await program.printed(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
-  return { program, port: Number(port) };
+export function urlOf(members: readonly { readonly port: number }[]): string {
+  return `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`;
 }
 
 /** `setup` makes the folder `trial`, whose four witnesses have consecutive ports. */

@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path';
 import type { Context, Report, Results, Story } from '../../../../../scripts/experiment.ts';
+import { installed } from '../../../../support/servers/daemon.ts';
 import { within } from '../../../../support/waiting.ts';
 import { isolated } from '../../../support/hosts.ts';
 import { Application } from './application.ts';
@@ -19,7 +20,20 @@ interface Control {
   readonly harm: Results;
 }
 
-interface Plot extends Omit<Story, 'run'> {
+/** Runs a copy of the example through the fault. It isn't told which copy it's driving. */
+type Drive = (app: Application, context: Context) => Promise<Results>;
+
+/** One way to run the story, such as on a particular backend. It gets all of the controls. */
+interface Part {
+  readonly name: string;
+  /** The part is skipped if this command isn't installed. */
+  readonly requires?: string;
+  readonly drive: Drive;
+}
+
+type Plot = Outline & ({ readonly drive: Drive } | { readonly parts: readonly Part[] });
+
+interface Outline extends Omit<Story, 'run'> {
   readonly name: string;
   /** It creates network namespaces, which needs root. */
   readonly hasHosts?: boolean;
@@ -31,11 +45,9 @@ interface Plot extends Omit<Story, 'run'> {
   readonly controls: readonly Control[];
   /** Slow setup, such as compiling an addon, that shouldn't count toward the story's timeout. */
   prepare?(): Promise<unknown>;
-  /** It is not told which copy it drives. */
-  drive(app: Application, context: Context): Promise<Results>;
 }
 
-export interface ExampleStory extends Story, Plot {
+export interface ExampleStory extends Story, Outline {
   /** Like `run`, where the packages are already installed in `scratch`. */
   tell(context: Context): Promise<Report>;
 }
@@ -65,6 +77,33 @@ export function withoutGuard(file: string, guard: string, harm: Results): Contro
 
 async function tell(plot: Plot, context: Context): Promise<Report> {
   await plot.prepare?.();
+  if ('drive' in plot) return await tellPart(plot, context);
+  let report: Report = { ok: true, results: {}, control: {} };
+  for (const { name, requires, drive } of plot.parts) {
+    if (requires && !installed(requires)) {
+      context.log(`Skipping the ${name} part, because \`${requires}\` isn't installed.`);
+      report = { ...report, results: { ...report.results, [name]: 'skipped' } };
+      continue;
+    }
+    context.log(`=== The ${name} part ===\n`);
+    const { ok, results, control } = await tellPart({ ...plot, drive }, context);
+    context.log('');
+    report = {
+      ok: report.ok && ok,
+      results: { ...report.results, ...withPrefix(name, results) },
+      control: { ...report.control, ...withPrefix(name, control) },
+    };
+  }
+  return report;
+}
+
+function withPrefix(prefix: string, results: Results): Results {
+  return Object.fromEntries(
+    Object.entries(results).map(([name, value]) => [`${prefix}: ${name}`, value]),
+  );
+}
+
+async function tellPart(plot: Outline & Pick<Part, 'drive'>, context: Context): Promise<Report> {
   context.log('Running the example as written:');
   const results = await runCopy(plot, context, []);
   let ok = matches(results, plot.expected, context);
@@ -80,7 +119,11 @@ async function tell(plot: Plot, context: Context): Promise<Report> {
   return { ok, results, control };
 }
 
-function runCopy(plot: Plot, context: Context, edits: readonly Edit[]): Promise<Results> {
+function runCopy(
+  plot: Outline & Pick<Part, 'drive'>,
+  context: Context,
+  edits: readonly Edit[],
+): Promise<Results> {
   return isolated(context, async (own) => {
     await buildExample(plot.name, own.scratch, plot.fault ? [plot.fault, ...edits] : edits);
     const node = plot.isStandalone ? findNewNode() : undefined;

@@ -10,7 +10,13 @@ import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import { connect, type Grant, type LockClient, type LockClientOptions } from 'holdfast';
+import {
+  type AcquireOptions,
+  connect,
+  type Grant,
+  type LockClient,
+  type LockClientOptions,
+} from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
 import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
@@ -27,8 +33,8 @@ function lockOnly({ locks }: Options, enter: Enter): object {
   const nothing = async (): Promise<void> => {};
   return {
     withFence: (_grant: Grant, work: Work) => enter(work),
-    async withLock(name: string, work: Work) {
-      await using grant = await locks.acquire(name);
+    async withLock(name: string, work: Work, options?: AcquireOptions) {
+      await using grant = await locks.acquire(name, options);
       return await enter((handle) => work(handle, grant));
     },
     fence: nothing,
@@ -45,8 +51,8 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
 }
 
 /** On SQLite, the first argument is a function that opens the database. */
-export function createHoldfast(client: Pool | (() => unknown), options: Options): object {
-  return typeof client === 'function' ? onSqlite(options) : onPostgres(client, options);
+export function createHoldfast(client: Pool | (() => unknown), options?: Options): object {
+  return typeof client === 'function' ? onSqlite(options!) : onPostgres(client, options);
 }
 
 function onSqlite(options: Options): object {
@@ -60,7 +66,7 @@ function onSqlite(options: Options): object {
 
 async function onPostgres(
   client: Pool | { transaction: Enter },
-  { lock: _unchecked, ...options }: (Options | LockClientOptions) & { readonly lock?: string },
+  { lock: _unchecked, ...options }: (Options | LockClientOptions) & { readonly lock?: string } = {},
 ): Promise<object> {
   const locks =
     'locks' in options ? options.locks : await connect(process.env.DATABASE_URL, options);
