@@ -36,7 +36,7 @@ test('a URL names the namespace and the options', () => {
 });
 
 // The cases run one by one. On a busy machine, the requests of one would delay the renewals of another beyond their TTL.
-describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', () => {
+describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiserver, etcd)', () => {
   let cluster: Cluster;
   const clients: KubernetesLockClient[] = [];
   beforeAll(async () => {

@@ -51,6 +51,7 @@ export const experiment: Experiment = {
     initdb: 'postgresql',
     'redis-server': 'redis-server',
     'kube-apiserver': 'conda-forge:kubernetes-server',
+    etcd: 'etcd-server',
     kubectl: 'conda-forge:kubernetes-client',
   },
   async run(context) {

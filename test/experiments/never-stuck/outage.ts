@@ -4,11 +4,9 @@
  * everything must work again without a restart.
  *
  * The first part simulates backends that refuse connections or never respond. The second pauses and
- * kills a real server. The control calls the backend directly, without timeouts.
+ * kills a real etcd. The control calls the backend directly, without timeouts.
  */
 
-import { once } from 'node:events';
-import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
@@ -19,8 +17,7 @@ import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts'
 import { dropRequest, failWith } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { keepSession } from '../../suites/primitives/world.ts';
-import { freePort } from '../../support/servers/daemon.ts';
-import { serving } from '../../support/servers/holdfast.ts';
+import { startEtcd } from '../../support/servers/etcd.ts';
 import { checkRecovery, measureClose, measureLimits, type Outage } from './outage/measure.ts';
 
 const OUTAGE_MS = 300_000;
@@ -31,6 +28,7 @@ const VERDICTS = { refuses: failWith('unavailable'), silent: dropRequest(OUTAGE_
 export const experiment: Experiment = {
   about:
     'calls respect their timeouts during a five-minute backend outage, and work again afterward',
+  needs: { etcd: 'etcd-server' },
   async run(context: Context): Promise<Report> {
     let violations = 0;
     const violate = (what: string): void => {
@@ -46,9 +44,9 @@ export const experiment: Experiment = {
       hanging += pending;
     }
     for (const how of ['SIGSTOP', 'SIGKILL'] as const) {
-      const { lateMs, closeMs } = await interruptServer(context, how, violate);
-      results[`server after ${how}: latest end after its limit, ms`] = Math.round(lateMs);
-      results[`server after ${how}: close, ms`] = Math.round(closeMs);
+      const { lateMs, closeMs } = await interruptEtcd(context, how, violate);
+      results[`etcd after ${how}: latest end after its limit, ms`] = Math.round(lateMs);
+      results[`etcd after ${how}: close, ms`] = Math.round(closeMs);
     }
     return {
       ok: violations === 0 && hanging > 0,
@@ -122,18 +120,16 @@ async function simulate(
   return { lateMs, closeMs, pending };
 }
 
-/** Stops a real server for longer than a TTL, or kills and restarts it. */
-async function interruptServer(
-  { scratch, cleanup }: Context,
+/** Pauses etcd for longer than a TTL, or kills and restarts it. */
+async function interruptEtcd(
+  { cleanup }: Context,
   how: 'SIGSTOP' | 'SIGKILL',
   violate: (what: string) => void,
 ) {
-  const port = await freePort();
-  const args = ['--store', `file:${join(scratch, how)}`, '--listen', String(port)];
-  let server = await serving(args);
-  cleanup(() => server.child.kill('SIGKILL'));
+  let etcd = await startEtcd();
+  cleanup(() => etcd.stop());
   const opened = async (holder: string): Promise<LockClient> => {
-    const client = await connect(`etcd://127.0.0.1:${port}`, { holder });
+    const client = await connect(`etcd://127.0.0.1:${etcd.port}`, { holder });
     cleanup(() => client.close());
     return client;
   };
@@ -149,18 +145,17 @@ async function interruptServer(
     clock: systemClock,
     // Other load on the machine delays both processes.
     toleranceMs: 400,
-    violate: (what) => violate(`server after ${how}: ${what}`),
+    violate: (what) => violate(`etcd after ${how}: ${what}`),
     connect: () => warm,
   };
-  server.child.kill(how);
-  if (how === 'SIGKILL') await once(server.child, 'close');
+  await (how === 'SIGKILL' ? etcd.kill() : etcd.stopProcess());
   const begunMs = systemClock.now();
   const lateMs = await measureLimits(outage, [warm, cold]);
   const closeMs = await measureClose(outage, [closing, opening]);
-  if (how === 'SIGKILL') server = await serving(args);
+  if (how === 'SIGKILL') etcd = await etcd.restart();
   else {
     await sleep(systemClock, begunMs + STOPPED_MS - systemClock.now());
-    server.child.kill('SIGCONT');
+    etcd.signal('SIGCONT');
   }
   await checkRecovery(outage, [warm, cold]);
   return { lateMs, closeMs };

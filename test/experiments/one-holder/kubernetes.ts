@@ -12,7 +12,6 @@ import { createHoldfast } from '../../../packages/holdfast/src/database/postgres
 import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
 import { accepts, stopProcess } from '../../support/servers/daemon.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
 import { type Cluster, LEASES, startKubernetes } from '../../support/servers/kubernetes.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import { eventually } from '../../support/waiting.ts';
@@ -92,7 +91,7 @@ export const experiment: Experiment = {
     context.log('beside kube-controller-manager');
     const shared = await shareWithClientGo(cluster);
     context.log('rebuilt cluster');
-    const rebuilt = await rebuild(context, cluster, pool);
+    const rebuilt = await rebuild(cluster, pool);
     const { gitVersion } = await cluster.call<{ gitVersion: string }>('GET', '/version');
     const broke = control['lost updates'] >= faults;
     return {
@@ -208,20 +207,15 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   return { 'client-go and our candidate wait for each other': true };
 }
 
-/**
- * The new cluster runs on etcd, whose revisions restart at 1. `holdfast server run` would derive
- * them from the clock, so they'd keep increasing.
- */
-async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
+/** The new cluster has an empty etcd, whose revisions restart at 1. */
+async function rebuild(cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
     await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
     await using holdfast = await createHoldfast(pool, { locks });
     return await locks.withLock('rebuilt', (grant) => holdfast.withFence(grant, () => grant.token));
   };
   const before = await enter(0);
-  const etcd = await startEtcd();
-  context.cleanup(() => cluster.stop().then(() => etcd.stop()));
-  await cluster.build(etcd.port);
+  await cluster.build();
   await assert.rejects(enter(0), { code: 'stale-token' });
   return { 'token before the rebuild': before, 'token with the offset': await enter(1e14) };
 }

@@ -1,8 +1,8 @@
 /**
  * Pauses or kills `holdfast run` while its command is running. The command ignores SIGTERM, but
  * must be dead by the time the next holder gets the lock. In a third of the rounds, libfaketime
- * first shifts the clock by an hour. Every tenth lock uses its own directory, and the rest use a
- * server.
+ * first shifts the clock by an hour. Every tenth lock uses its own directory, and the rest use
+ * etcd.
  *
  * Next, many processes concurrently increment a number in a file under the lock, and every
  * increment must survive.
@@ -18,13 +18,14 @@ import { text } from 'node:stream/consumers';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { MAIN, serving } from '../../support/servers/holdfast.ts';
+import { startEtcd } from '../../support/servers/etcd.ts';
+import { MAIN } from '../../support/servers/holdfast.ts';
 import { eventually } from '../../support/waiting.ts';
 import { inParallel } from '../nothing-lost/durability/in-parallel.ts';
 
 export const experiment: Experiment = {
   about: '`holdfast run` kills its command before another process gets the lock',
-  needs: { faketime: 'faketime' },
+  needs: { etcd: 'etcd-server', faketime: 'faketime' },
   run,
 };
 
@@ -52,9 +53,9 @@ interface Round {
 async function run(context: Context): Promise<Report> {
   const { scratch, long, cleanup, log } = context;
   const rounds = long ? 200 : 10;
-  const server = await serving(['--store', join(scratch, 'server')]);
-  cleanup(() => server.child.kill('SIGKILL'));
-  const url = `etcd://127.0.0.1:${server.port}`;
+  const etcd = await startEtcd();
+  cleanup(() => etcd.stop());
+  const url = `etcd://127.0.0.1:${etcd.port}`;
   const control = await begin(context, 'control', url, startWithoutSupervisor);
   const broke = survives(control, 'SIGSTOP');
   const survivors = { SIGSTOP: 0, SIGKILL: 0 };
@@ -81,18 +82,18 @@ async function run(context: Context): Promise<Report> {
     STARTS_AT_ONCE,
   );
   await Promise.all(endings);
-  const onServer = await countIncrements(context, { name: 'server', url }, rounds);
+  const inEtcd = await countIncrements(context, { name: 'etcd', url }, rounds);
   const own = { name: 'directory', url: join(scratch, 'locks') };
   const inDirectory = await countIncrements(context, own, rounds);
   const isSafe = survivors.SIGSTOP + survivors.SIGKILL === 0;
   return {
-    ok: isSafe && onServer === rounds && inDirectory === rounds && (await broke),
+    ok: isSafe && inEtcd === rounds && inDirectory === rounds && (await broke),
     results: {
       rounds,
       'alive beside the next holder after SIGSTOP': survivors.SIGSTOP,
       'alive beside the next holder after SIGKILL': survivors.SIGKILL,
       'of these, after the clock was moved': `${movedClocks.survivors} in ${movedClocks.rounds} rounds`,
-      'increments by concurrent commands, locks on a server': `${onServer} of ${rounds}`,
+      'increments by concurrent commands, locks in etcd': `${inEtcd} of ${rounds}`,
       'increments by concurrent commands, locks in a directory': `${inDirectory} of ${rounds}`,
     },
     control: { what: 'SIGSTOP to a program that only holds the lock', broke: await broke },

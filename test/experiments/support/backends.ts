@@ -3,7 +3,6 @@ import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Context } from '../../../scripts/experiment.ts';
-import { freePort } from '../../support/servers/daemon.ts';
 import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
 import {
   type Postgres,
@@ -32,7 +31,6 @@ const DURABLE_BACKENDS: Engines = {
   postgres: startPrimary,
   pgbouncer: startPooler,
   etcd: startCluster,
-  server: startServer,
 };
 
 const BACKENDS: Engines = {
@@ -177,14 +175,6 @@ async function startRedisPrimary(
 async function startCluster({ cleanup }: Context): Promise<RunningBackend> {
   const members = [...(await startEtcdCluster()).members];
   cleanup(() => Promise.all(members.map((member) => member.stop())));
-  const findLeader = async (): Promise<Etcd> => {
-    let leader: Etcd | undefined;
-    await eventually(async () => {
-      leader = members[(await Promise.all(members.map(isLeader))).indexOf(true)];
-      return leader !== undefined;
-    }, 'a leader');
-    return leader!;
-  };
   const revive = async (member: Etcd): Promise<void> => {
     members[members.indexOf(member)] = await member.restart();
   };
@@ -193,9 +183,9 @@ async function startCluster({ cleanup }: Context): Promise<RunningBackend> {
     await Promise.all(members.map(revive));
   };
   const failOver = async (): Promise<void> => {
-    const leader = await findLeader();
+    const leader = await findLeader(members);
     await leader.kill();
-    await findLeader();
+    await findLeader(members);
     await revive(leader);
   };
   return {
@@ -204,33 +194,20 @@ async function startCluster({ cleanup }: Context): Promise<RunningBackend> {
   };
 }
 
+/** Waits until one of these etcd members is the leader. */
+export async function findLeader(members: readonly Etcd[]): Promise<Etcd> {
+  let leader: Etcd | undefined;
+  await eventually(async () => {
+    leader = members[(await Promise.all(members.map(isLeader))).indexOf(true)];
+    return leader !== undefined;
+  }, 'a leader');
+  return leader!;
+}
+
 async function isLeader({ url }: Etcd): Promise<boolean> {
   const metrics = await fetch(`${url}/metrics`).then(
     (answer) => answer.text(),
     () => '',
   );
   return metrics.includes('etcd_server_is_leader 1');
-}
-
-async function startServer({ scratch, cleanup }: Context): Promise<RunningBackend> {
-  // Loading this module bundles the whole program.
-  const { serving } = await import('../../support/servers/holdfast.ts');
-  const port = await freePort();
-  const args = [
-    '--store',
-    `file:${await mkdtemp(join(scratch, 'server-'))}`,
-    '--listen',
-    String(port),
-  ];
-  let server = await serving(args);
-  const kill = async (): Promise<void> => {
-    server.child.kill('SIGKILL');
-    await server.ended;
-  };
-  cleanup(kill);
-  const restart = async (): Promise<void> => {
-    await kill();
-    server = await serving(args);
-  };
-  return { url: `etcd://127.0.0.1:${port}`, faults: { 'backend restart': restart } };
 }

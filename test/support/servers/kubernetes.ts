@@ -1,4 +1,4 @@
-/** Starts a real kube-apiserver with RBAC and with `holdfast server run` as its store, and applies the Role that we ship. */
+/** Starts a real kube-apiserver with RBAC on its own etcd, and applies the Role that we ship. */
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
@@ -9,7 +9,7 @@ import { KubeConfig, loadAllYaml } from '@kubernetes/client-node';
 import type { Lease } from '../../../packages/holdfast/src/integrations/kubernetes/lease.ts';
 import { eventually } from '../waiting.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
-import { type Serving, serving } from './holdfast.ts';
+import { type Etcd, startEtcd } from './etcd.ts';
 
 const ROLE = new URL('../../../deploy/kubernetes/role.yaml', import.meta.url);
 export const LEASES = '/apis/coordination.k8s.io/v1/namespaces/shop/leases';
@@ -30,8 +30,7 @@ export class Cluster {
   readonly #certificate = join(this.#directory, 'apiserver.crt');
   readonly #adminToken = randomUUID();
   readonly #port: number;
-  #store: Serving | undefined;
-  #storePort = 0;
+  #etcd: Etcd | undefined;
   apiServer: Daemon | undefined;
   /** The kubeconfig of the service account in role.yaml. */
   configPath = '';
@@ -40,11 +39,8 @@ export class Cluster {
     this.#port = port;
   }
 
-  /**
-   * Starts with an empty store, even if the cluster has run before. Pass `etcdPort` to use etcd
-   * instead of `holdfast server run`.
-   */
-  async build(etcdPort?: number): Promise<void> {
+  /** Starts with an empty etcd, even if the cluster has run before. */
+  async build(): Promise<void> {
     await this.#kill();
     const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
     writeFileSync(
@@ -55,8 +51,7 @@ export class Cluster {
       join(this.#directory, 'tokens.csv'),
       `${this.#adminToken},admin,1,system:masters\n`,
     );
-    if (!etcdPort) this.#store = await serving(['--store', join(this.#directory, randomUUID())]);
-    this.#storePort = etcdPort ?? this.#store!.port;
+    this.#etcd = await startEtcd();
     await this.startApiServer();
     await this.call('POST', '/api/v1/namespaces', { metadata: { name: 'shop' } });
     this.configPath = await this.addAccount('holdfast');
@@ -66,7 +61,7 @@ export class Cluster {
     this.apiServer = await startDaemon({
       command: 'kube-apiserver',
       args: [
-        `--etcd-servers=http://127.0.0.1:${this.#storePort}`,
+        `--etcd-servers=${this.#etcd!.url}`,
         `--secure-port=${this.#port}`,
         '--bind-address=127.0.0.1',
         '--advertise-address=127.0.0.1',
@@ -158,8 +153,7 @@ export class Cluster {
 
   async #kill(): Promise<void> {
     await this.apiServer?.kill();
-    this.#store?.child.kill('SIGKILL');
-    await this.#store?.ended;
+    await this.#etcd?.stop();
   }
 
   async #mayRead(account: string): Promise<boolean> {

@@ -41,7 +41,7 @@ export const GROUPS: readonly (readonly Case[])[] = [
     { name: 'no right to notifications', backends: REDIS, run: refuseChannels },
     {
       name: 'first connection silently dropped',
-      backends: [...TWO_CONNECTIONS, 'etcd', 'server'],
+      backends: [...TWO_CONNECTIONS, 'etcd'],
       run: (scene) => dropConnection(scene, 0),
     },
     {

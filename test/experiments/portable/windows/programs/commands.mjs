@@ -107,7 +107,6 @@ const CASES = {
     for (const args of [
       ['lead', 'job', '--address', '10.0.0.1/24 dev eth0'],
       ['guard', 'device', '--device', 'COM1', '--marks', 'marks', '--listen', '127.0.0.1:0'],
-      ['server', 'run', '--listen', 'unix:socket'],
       ['ls', '--url', 'etcd+unix:/socket'],
     ]) {
       const { status, stderr } = holdfast(...args);
