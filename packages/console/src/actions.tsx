@@ -5,28 +5,25 @@ import { useEffect } from 'preact/hooks';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
 import type { JobAction } from '../../holdfast/src/operator/console/protocol.ts';
 import type { Outcome } from '../../holdfast/src/operator/repairs.ts';
-import { about, act, isServer, read } from './api.ts';
+import { about, act, read } from './api.ts';
 import type { Query } from './route.ts';
 
-/** Shows its children only to users that may change the named thing. */
+/** Shows its children only to users who are allowed to perform actions. */
 export function IfAllowed(props: {
   readonly kind: 'lock' | 'schedule' | 'job' | 'effect';
-  readonly name: string;
   readonly children: ComponentChildren;
 }): JSX.Element | null {
-  const { kind, name } = props;
+  const { kind } = props;
   const isAllowed = useSignal<boolean | undefined>(undefined);
   useEffect(() => {
     const show = (answer: boolean): void => {
       isAllowed.value = answer;
     };
-    read('may-change', { kind, name }).then(show, () => show(false));
-  }, [kind, name]);
+    read('may-change', {}).then(show, () => show(false));
+  }, []);
   if (isAllowed.value) return <>{props.children}</>;
   const option = about.value?.isCommand ? '--allow-actions' : 'allowActions';
-  const rejection = isServer.value
-    ? `You don't have permission to change this ${kind}.`
-    : `This console is read-only. To ${kind === 'job' || kind === 'effect' ? 'see data and ' : ''}make changes, use ${option}.`;
+  const rejection = `This console is read-only. To ${kind === 'job' || kind === 'effect' ? 'see data and ' : ''}make changes, use ${option}.`;
   return isAllowed.value === false ? <p class="faint">{rejection}</p> : null;
 }
 

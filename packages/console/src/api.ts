@@ -8,18 +8,13 @@ import {
   CONSOLE_HEADER,
   type Reads,
 } from '../../holdfast/src/operator/console/protocol.ts';
-import { orUnavailable, readLines } from './gateway.ts';
-import { route } from './navigation.ts';
+import { orUnavailable, readLines } from './network.ts';
 import type { Query } from './route.ts';
-import { gateway, loginRequired } from './session.ts';
 
 /** Undefined until the handler has answered. */
 export const about = signal<About | undefined>(undefined);
-export const isServer = computed(() => about.value?.isServer === true);
 export const program = computed(() => about.value?.program ?? 'holdfast');
-export const namespace = computed(() =>
-  isServer.value ? route.value.below : (about.value?.namespace ?? ''),
-);
+export const namespace = computed(() => about.value?.namespace ?? '');
 /** Rises with each action, so that pages show its effect at once. */
 export const actionCount = signal(0);
 
@@ -46,8 +41,8 @@ export async function* followHolders(
 }
 
 async function send(api: string, query: Query, init: RequestInit): Promise<Response> {
-  const headers = { ...gateway.headers, [CONSOLE_HEADER]: '1' };
-  const search = new URLSearchParams({ api, namespace: route.peek().below, ...query });
+  const headers = { [CONSOLE_HEADER]: '1' };
+  const search = new URLSearchParams({ api, ...query });
   const response = await orUnavailable(
     fetch(`?${search}`, { ...init, headers, redirect: 'manual' }),
   );
@@ -57,7 +52,6 @@ async function send(api: string, query: Query, init: RequestInit): Promise<Respo
   const { type = '', detail = `The request failed with HTTP status ${response.status}.` } =
     await response.json().catch(() => ({}));
   const code = type.replace('urn:holdfast:', '');
-  if (code === 'unauthenticated' && isServer.value) loginRequired.value = true;
   throw new HoldfastError(
     Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'unavailable',
     detail,

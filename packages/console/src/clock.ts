@@ -13,12 +13,10 @@ document.addEventListener('visibilitychange', () => {
   visible.value = !document.hidden;
 });
 
-/** Calls `onSecond` once a second, even while the tab is hidden. */
-export function startClock(onSecond: () => void): void {
+export function startClock(): void {
   setInterval(() => {
     if (visible.value) now.value = Date.now();
   }, 250);
-  setInterval(onSecond, 1_000);
 }
 
 /** Two significant digits: `3.2 s`, `4 min`, `5 h`. */

@@ -1,10 +1,9 @@
 /** The bar at the top of every page. On a narrow screen, everything but the connection status collapses into a menu. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { about, isServer, namespace } from './api.ts';
-import { linkTo, route, setPrefix } from './navigation.ts';
+import { about, namespace } from './api.ts';
+import { linkTo } from './navigation.ts';
 import { currentItem, listMenuItems, PAGE_INFO } from './pages.ts';
-import { login, signOut } from './session.ts';
 import { failure, isLive, survey } from './survey.ts';
 
 export function Header(): JSX.Element {
@@ -43,7 +42,6 @@ export function Header(): JSX.Element {
           {about.value?.hasSimulator && <a href="simulator/">Simulator</a>}
         </nav>
         <StoreName />
-        {isServer.value && <Account />}
       </div>
       <ConnectionStatus />
     </header>
@@ -52,33 +50,11 @@ export function Header(): JSX.Element {
 
 function StoreName(): JSX.Element {
   const store = about.value?.label ?? survey.value?.database?.store ?? survey.value?.backend;
-  const text = [store, !isServer.value && namespace.value].filter(Boolean).join(' · ');
+  const text = [store, namespace.value].filter(Boolean).join(' · ');
   return (
     <span class="store faint" title={text}>
       {text}
     </span>
-  );
-}
-
-function Account(): JSX.Element {
-  const { below } = route.value;
-  const { user } = login.value;
-  return (
-    <>
-      <input
-        key={below}
-        class="namespace"
-        aria-label="Namespace"
-        placeholder="Namespace"
-        defaultValue={below}
-        onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
-      />
-      {user !== '' && (
-        <button type="button" onClick={signOut}>
-          Sign out {user}
-        </button>
-      )}
-    </>
   );
 }
 

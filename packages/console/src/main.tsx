@@ -1,29 +1,22 @@
 /** The console's entry point. Renders the header and the selected page, and starts polling. */
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
-import { about, actionCount, isServer } from './api.ts';
+import { about, actionCount } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { Header } from './header.tsx';
-import { pollLeases } from './leases.ts';
 import { route } from './navigation.ts';
 import { currentPage } from './pages.ts';
 import { describeGaps } from './parts.tsx';
 import { formatRoute, type Page } from './route.ts';
-import { login, loginRequired } from './session.ts';
-import { failure, pollSurvey, resetSurvey, survey } from './survey.ts';
-import { ChangesPage } from './views/changes.tsx';
+import { failure, pollSurvey, survey } from './survey.ts';
 import { Distributions } from './views/distributions.tsx';
 import { Effects } from './views/effects.tsx';
 import { Jobs } from './views/jobs/index.tsx';
-import { Keys } from './views/keys.tsx';
-import { Leases } from './views/leases.tsx';
 import { Locks } from './views/locks.tsx';
 import { Overview } from './views/overview.tsx';
 import { QueuePage } from './views/queue.tsx';
 import { Rejections } from './views/rejections.tsx';
 import { Schedules } from './views/schedules.tsx';
-import { Server } from './views/server.tsx';
-import { SignIn } from './views/sign-in.tsx';
 import { trackWidth } from './width.ts';
 
 const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
@@ -35,10 +28,6 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   jobs: Jobs,
   effects: Effects,
   rejections: Rejections,
-  leases: Leases,
-  keys: Keys,
-  changes: ChangesPage,
-  server: Server,
 };
 
 function Frame(): JSX.Element {
@@ -49,37 +38,24 @@ function Frame(): JSX.Element {
     <div class="console" ref={trackWidth}>
       <Header />
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users need to scroll a page that has no links */}
-      <main key={`${place} ${login.value.count}`} tabIndex={0}>
+      <main key={place} tabIndex={0}>
         <Notices />
-        {loginRequired.value ? <SignIn /> : about.value && <View />}
+        {about.value && <View />}
       </main>
     </div>
   );
 }
 
-/** Says what couldn't be read. A server rejects a key range that goes beyond its user's permissions. */
+/** Says what couldn't be read. */
 function Notices(): JSX.Element | null {
   const [error, gaps = []] = [failure.value, survey.value?.gaps];
-  if (loginRequired.value) return null;
-  if (error?.code === 'permission-denied' && isServer.value)
-    return (
-      <p role="alert">
-        You don't have permission to read every key. At the top, enter a namespace that you can
-        read.
-      </p>
-    );
   if (error) return <p role="alert">Couldn't read the current state: {error.message}</p>;
   return gaps.length > 0 ? (
     <p class="notice">This view is incomplete: {describeGaps(gaps)}</p>
   ) : null;
 }
 
-/** What the survey depends on. It is not read again when only the page changes. */
-const below = computed(() => route.value.below);
-const selection = computed(() => ({ below: below.value, logins: login.value.count }));
-const needsQueues = computed(() =>
-  ['locks', 'queue', 'distributions', 'leases'].includes(route.value.page),
-);
+const needsQueues = computed(() => ['locks', 'queue', 'distributions'].includes(route.value.page));
 
 /** `/` moves the focus to the search field, and Escape leaves a field without applying it. */
 function onKey(event: KeyboardEvent): void {
@@ -101,14 +77,8 @@ function ignoreSecondClick(event: MouseEvent): void {
   event.stopPropagation();
 }
 
+/** Polling restarts after an action, and stops in a hidden tab. */
 effect(() => {
-  selection.value;
-  resetSurvey();
-});
-
-/** Polling starts again for another namespace or user and after an action, and stops in a hidden tab. */
-effect(() => {
-  selection.value;
   actionCount.value;
   if (!visible.value) return;
   const controller = new AbortController();
@@ -116,10 +86,7 @@ effect(() => {
   return () => controller.abort();
 });
 
-startClock(() => {
-  if (loginRequired.value || !visible.value) return;
-  void pollLeases();
-});
+startClock();
 addEventListener('keydown', onKey);
 addEventListener('click', ignoreSecondClick, { capture: true });
 render(<Frame />, document.body);

@@ -1,4 +1,4 @@
-/** Exposes the current route as a signal, and builds links that keep the selected namespace. */
+/** Exposes the current route as a signal, and builds links to pages. */
 import { signal } from '@preact/signals';
 import type { JobId } from '../../holdfast/src/model/jobs.ts';
 import { formatRoute, type Page, parseRoute, type Query, type Route } from './route.ts';
@@ -10,7 +10,7 @@ addEventListener('hashchange', () => {
 });
 
 export function linkTo(page: Page, subject = '', query?: Query): string {
-  return formatRoute({ page, subject, query, below: route.value.below });
+  return formatRoute({ page, subject, query });
 }
 
 export function linkToJob({ name, id }: JobId): string {
@@ -24,8 +24,4 @@ export function linkToOrderingKey(name: string, orderingKey: string): string {
 /** The jobs that a job or run enqueued. */
 export function linkToItems({ name, id }: JobId): string {
   return linkTo('jobs', '', { parentName: name, parentId: id });
-}
-
-export function setPrefix(below: string): void {
-  location.hash = formatRoute({ ...route.value, below });
 }

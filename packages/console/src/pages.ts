@@ -1,13 +1,13 @@
 /** Decides which pages are available for the connected stores, and where they go in the menu. */
 import { computed } from '@preact/signals';
-import { about, isServer } from './api.ts';
+import { about } from './api.ts';
 import { route } from './navigation.ts';
 import type { Page } from './route.ts';
 import { failure, survey } from './survey.ts';
 
 interface PageInfo {
   readonly title: string;
-  readonly needs?: 'backend' | 'database' | 'server';
+  readonly needs?: 'backend' | 'database';
   /** The menu item that this page belongs to, if it isn't one itself. */
   readonly under?: Page;
 }
@@ -21,10 +21,6 @@ export const PAGE_INFO: Readonly<Record<Page, PageInfo>> = {
   queue: { title: 'Lock', needs: 'backend', under: 'locks' },
   distributions: { title: 'Distributions', needs: 'backend', under: 'locks' },
   rejections: { title: 'Rejected writes', needs: 'backend' },
-  server: { title: 'Server', needs: 'server' },
-  leases: { title: 'Leases', needs: 'server', under: 'server' },
-  keys: { title: 'Keys', needs: 'server', under: 'server' },
-  changes: { title: 'Changes', needs: 'server', under: 'server' },
 };
 
 /** Returns `undefined` until we know. */
@@ -32,9 +28,6 @@ function applies(page: Page): boolean | undefined {
   const { needs } = PAGE_INFO[page];
   if (!needs) return true;
   if (!about.value) return undefined;
-  // A server is a backend, and doesn't know its clients' databases.
-  if (isServer.value) return needs !== 'database';
-  if (needs === 'server') return false;
   // If nothing can be read, each page explains the error itself.
   return survey.value?.connected.includes(needs) ?? (failure.value ? true : undefined);
 }

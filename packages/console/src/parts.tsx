@@ -1,54 +1,37 @@
 /** Components that several pages share. */
-import { signal, useSignal } from '@preact/signals';
+import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import { parseSessionId } from '../../etcd/src/backend/data/keys.ts';
-import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
-import { about, isServer, program, read } from './api.ts';
+import { about, program, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
-import { type LeaseTime, useLease } from './leases.ts';
 import { usePolling } from './polling.ts';
-import { formatKey } from './value.ts';
 import { isNarrow } from './width.ts';
 
-export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
-  return <TimeLeft left={useLease(lease)} />;
-}
-
-interface LockRequestProps {
+/**
+ * Shows the time until a holder's session expires. Backends don't report the full TTL, so the bar's
+ * scale is the longest time that we've seen.
+ */
+export function HolderTtl(props: {
   readonly name: string;
   readonly lockRequest: LockRequest;
-}
-
-/** The time until the session of a lock request expires. Only a server tells it for waiters. */
-export function LockRequestTtl({ name, lockRequest }: LockRequestProps): JSX.Element {
-  if (isServer.value) return <TtlBar lease={parseSessionId(lockRequest.session).lease} />;
-  return <HolderTtl key={lockRequest.session} name={name} lockRequest={lockRequest} />;
-}
-
-/** Backends do not tell the whole TTL, so the longest time that was seen stands for it. */
-function HolderTtl({ name, lockRequest }: LockRequestProps): JSX.Element {
+}): JSX.Element {
+  const { name, lockRequest } = props;
   const longestMs = useRef(1);
   const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
   const remainingMs = answer?.holders.find(
     ({ session }) => session === lockRequest.session,
   )?.ttlLeftMs;
-  if (remainingMs === undefined) return <TimeLeft left={undefined} />;
+  if (remainingMs === undefined) return <span class="faint">…</span>;
   longestMs.current = Math.max(longestMs.current, remainingMs);
-  return <TimeLeft left={{ remainingMs, grantedMs: longestMs.current }} />;
-}
-
-/** Amber below a third, because a renewal is late then; red when the time is over. */
-function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined }): JSX.Element {
-  if (!left) return <span class="faint">…</span>;
-  const share = Math.max(0, Math.min(1, left.remainingMs / left.grantedMs));
+  const share = Math.max(0, remainingMs / longestMs.current);
+  // With less than a third of the time left, a renewal is overdue.
   const state = share === 0 ? 'over' : share < 1 / 3 ? 'late' : 'well';
   return (
     <span class={`ttl ${state}`} title="Time until the lease expires, unless it's renewed">
       <span class="ttl-left" style={{ width: `${share * 100}%` }} />
-      <span class="ttl-text">{formatDuration(left.remainingMs)}</span>
+      <span class="ttl-text">{formatDuration(remainingMs)}</span>
     </span>
   );
 }
@@ -138,7 +121,7 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
 
 /** `command` may have several words. A console inside an application does not know the URL of its backend. */
 export function holdfast(command: string, ...words: readonly string[]): string {
-  const url = isServer.value ? location.origin.replace(/^http/, 'etcd') : about.value?.url;
+  const url = about.value?.url;
   return [
     program.value,
     command,
@@ -148,23 +131,9 @@ export function holdfast(command: string, ...words: readonly string[]): string {
   ].join(' ');
 }
 
-/** Shows nothing under `npm start`, because a clone has no etcdctl. */
-export function EtcdctlCommand({
-  words,
-}: {
-  readonly words: readonly string[];
-}): JSX.Element | null {
-  if (program.value !== 'holdfast') return null;
-  return (
-    <Command
-      text={`etcdctl --endpoints=${location.origin} ${words.map(quoteForShell).join(' ')}`}
-    />
-  );
-}
-
-/** The words for a key in a command. Any client can name a key like a flag. */
-export function asKey(key: string): string[] {
-  return key.startsWith('-') ? ['--', key] : [key];
+/** The command-line words for a lock's name, which may look like a flag. */
+export function asArgument(name: string): string[] {
+  return name.startsWith('-') ? ['--', name] : [name];
 }
 
 /** The search field, which `/` focuses. */
@@ -181,24 +150,6 @@ export function Search(props: {
       aria-label={props.label}
       onInput={({ currentTarget }) => props.onSearch(currentTarget.value)}
     />
-  );
-}
-
-const showsOwnKeys = signal(false);
-
-/** The records of Holdfast itself would crowd out the keys of the application. */
-export function isKeyShown(key: Uint8Array): boolean {
-  return showsOwnKeys.value || !formatKey(key).includes('.holdfast/');
-}
-
-export function OwnKeysSwitch(): JSX.Element {
-  const toggle = (): void => {
-    showsOwnKeys.value = !showsOwnKeys.value;
-  };
-  return (
-    <label>
-      <input type="checkbox" checked={showsOwnKeys.value} onChange={toggle} /> Show internal keys
-    </label>
   );
 }
 

@@ -21,12 +21,6 @@ export const isLive = computed(() => {
   return !failure.value && now.value < receivedMs + nextInMs + LATE_MS;
 });
 
-/** Called for another user or namespace, so that nothing of the former one stays on the screen. */
-export function resetSurvey(): void {
-  survey.value = undefined;
-  failure.value = undefined;
-}
-
 /** Keeps `survey` current until `stop` aborts. */
 export function pollSurvey(hasQueues: boolean, stop: AbortSignal): Promise<void> {
   const poll = async (): Promise<void> => {

@@ -12,5 +12,5 @@ checkPackageVersion('@holdfast/etcd', VERSION);
 
 export const commandLine: EtcdCommandLine = {
   commands: {} as never,
-  loadStores: () => import('./cli/stores.ts'),
+  loadStores: () => import('./cli/stores.ts') as never,
 };

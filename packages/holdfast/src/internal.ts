@@ -104,7 +104,6 @@ export { SIGNER_KEY } from './model/signer-key.ts';
 export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
 export { CONSOLE_HEADER } from './operator/console/protocol.ts';
-export { consoleSite } from './operator/console/site.ts';
 export { findStores } from './operator/stores.ts';
 export { checkPackageVersion } from './peer.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';

@@ -4,7 +4,7 @@ import type { JSX } from 'preact';
 import { listReplicas, type Replica } from '../distributions.ts';
 import { type Column, Search, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
-import { SectionHeading } from './headings.tsx';
+import { LocksHeading } from './headings.tsx';
 
 const NAMES_SHOWN = 8;
 
@@ -34,7 +34,7 @@ export function Distributions(): JSX.Element {
     : 'No process is running locks.distribute(…), which shares a list of names among your replicas.';
   return (
     <>
-      <SectionHeading />
+      <LocksHeading />
       <section class="tools">
         <Search
           label="Find which replica has a name"

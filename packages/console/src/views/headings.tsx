@@ -1,7 +1,7 @@
 /** The headings and tabs at the top of a page. */
 import type { ComponentChildren, JSX } from 'preact';
 import { linkTo } from '../navigation.ts';
-import { currentItem, currentPage, PAGE_INFO } from '../pages.ts';
+import { currentPage, PAGE_INFO } from '../pages.ts';
 import type { Page } from '../route.ts';
 
 /** The heading of a page about one thing, with a link back to the list it came from. */
@@ -19,22 +19,22 @@ export function DetailHeading(props: {
   );
 }
 
-const SECTION_TABS: Partial<Record<Page, Partial<Record<Page, string>>>> = {
-  locks: { locks: 'All locks', distributions: 'Distributions' },
-  server: { server: 'Status', leases: 'Leases', keys: 'Keys', changes: 'Changes' },
-};
+const LOCK_TABS = [
+  ['locks', 'All locks'],
+  ['distributions', 'Distributions'],
+] as const;
 
-/** The heading of a menu item that has several pages, with a tab for each. */
-export function SectionHeading(): JSX.Element {
-  const { title } = PAGE_INFO[currentItem.value];
+/** The heading of the pages under Locks, with a tab for each. */
+export function LocksHeading(): JSX.Element {
+  const { title } = PAGE_INFO.locks;
   return (
     <>
       <h1>{title}</h1>
       <nav class="tabs" aria-label={title}>
-        {Object.entries(SECTION_TABS[currentItem.value] ?? {}).map(([page, label]) => (
+        {LOCK_TABS.map(([page, label]) => (
           <a
             key={page}
-            href={linkTo(page as Page)}
+            href={linkTo(page)}
             aria-current={page === currentPage.value ? 'page' : undefined}
           >
             {label}

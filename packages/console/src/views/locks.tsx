@@ -9,9 +9,9 @@ import {
   requesterName,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo } from '../navigation.ts';
-import { type Column, HeldFor, LockRequestTtl, Search, Table } from '../parts.tsx';
+import { type Column, HeldFor, HolderTtl, Search, Table } from '../parts.tsx';
 import { survey, surveyedMs } from '../survey.ts';
-import { SectionHeading } from './headings.tsx';
+import { LocksHeading } from './headings.tsx';
 
 export function Locks(): JSX.Element {
   const sought = useSignal('');
@@ -23,7 +23,7 @@ export function Locks(): JSX.Element {
     .filter((queue) => matches(queue, words));
   return (
     <>
-      <SectionHeading />
+      <LocksHeading />
       <section class="tools">
         <Search
           label="Find a lock by name or holder"
@@ -83,7 +83,7 @@ const COLUMNS: readonly Column<Queue>[] = [
   {
     title: 'Lease',
     cell: ({ name, holders: [first] }) =>
-      first && <LockRequestTtl name={name} lockRequest={first} />,
+      first && <HolderTtl key={first.session} name={name} lockRequest={first} />,
     width: '7rem',
     isWide: true,
   },

@@ -4,7 +4,7 @@ import { displayName } from '../../../holdfast/src/client/report/describe-queue.
 import type { JobState, JobSummary, JobsOverview } from '../../../holdfast/src/model/jobs.ts';
 import type { Reads } from '../../../holdfast/src/operator/console/protocol.ts';
 import type { Contention, Lasting } from '../../../holdfast/src/operator/diagnosis/findings.ts';
-import { about, isServer, namespace } from '../api.ts';
+import { about, namespace } from '../api.ts';
 import { formatDuration } from '../clock.ts';
 import { linkTo } from '../navigation.ts';
 import { type Column, Command, holdfast, labelState, Table } from '../parts.tsx';
@@ -176,14 +176,14 @@ function Ranking<T extends Lasting | Contention>(props: {
 
 /** A console that looks empty may be looking at the wrong namespace, so this is where we mention that. */
 function FirstSteps(): JSX.Element {
-  const option = about.value?.isCommand ? 'pass it with --namespace' : undefined;
-  const hint = isServer.value ? 'enter it at the top' : option;
   return (
     <section class="card first-steps">
       <h3>No locks are held right now</h3>
       <p>To see one here, hold a lock for a minute:</p>
       <Command text={holdfast('run', `${namespace.value}orders/42`, '--', 'sleep', '60')} />
-      {hint && !namespace.value && <p class="faint">If your clients use a namespace, {hint}.</p>}
+      {about.value?.isCommand && !namespace.value && (
+        <p class="faint">If your clients use a namespace, pass it with --namespace.</p>
+      )}
     </section>
   );
 }

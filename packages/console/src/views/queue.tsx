@@ -2,7 +2,6 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';
-import { parseSessionId, queueRange } from '../../../etcd/src/backend/data/keys.ts';
 import type { LockRequest, Queue } from '../../../holdfast/src/backend/contract.ts';
 import {
   displayName,
@@ -10,14 +9,11 @@ import {
   requesterName,
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { IfAllowed } from '../actions.tsx';
-import { actionCount, followHolders, isServer, read } from '../api.ts';
-import { watchHistory } from '../changes.ts';
+import { actionCount, followHolders, read } from '../api.ts';
 import { visible } from '../clock.ts';
-import { KeyHistory } from '../key-history.ts';
 import { linkTo, route } from '../navigation.ts';
-import { Ago, asKey, Command, HeldFor, holdfast, LockRequestTtl } from '../parts.tsx';
+import { Ago, asArgument, Command, HeldFor, HolderTtl, holdfast } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
-import { gateway } from '../session.ts';
 import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
@@ -45,7 +41,7 @@ export function QueuePage(): JSX.Element {
         {displayName(name)} <small>{queue && kindOf(queue)}</small>
       </DetailHeading>
       {error && <p role="alert">Couldn't read the current holder: {error.message}</p>}
-      <IfAllowed kind="lock" name={name}>
+      <IfAllowed kind="lock">
         <BreakLock name={name} holders={queue?.holders ?? []} />
       </IfAllowed>
       {queue ? (
@@ -57,13 +53,11 @@ export function QueuePage(): JSX.Element {
         <p>{answer && !error && 'Nobody is holding or waiting for this lock.'}</p>
       )}
       <h2>History</h2>
-      {!isServer.value && (
-        <p class="faint">Recorded since you opened this page. Very short holds may be missing.</p>
-      )}
+      <p class="faint">Recorded since you opened this page. Very short holds may be missing.</p>
       <Timeline tenures={tenures} />
       <h2>From the command line</h2>
-      <Command text={holdfast('lock who', ...asKey(displayName(name)))} />
-      <Command text={holdfast('lock break', '--reason', 'stuck', ...asKey(name))} />
+      <Command text={holdfast('lock who', ...asArgument(displayName(name)))} />
+      <Command text={holdfast('lock break', '--reason', 'stuck', ...asArgument(name))} />
     </>
   );
 }
@@ -128,7 +122,6 @@ function LockRequestCard(props: {
   const { name, lockRequest, place } = props;
   const readMs = useMemo(Date.now, [lockRequest]);
   const holds = place === 'Holder';
-  const ttl = <LockRequestTtl name={name} lockRequest={lockRequest} />;
   return (
     <div class={`lock-request ${holds ? 'holds' : 'waits'}`}>
       <b>{place}</b>
@@ -144,10 +137,8 @@ function LockRequestCard(props: {
           <Ago ms={lockRequest.sinceMs} />
         )}
       </span>
-      {isServer.value ? (
-        <a href={linkTo('leases', parseSessionId(lockRequest.session).lease.toString(16))}>{ttl}</a>
-      ) : (
-        holds && lockRequest.token > 0 && ttl
+      {holds && lockRequest.token > 0 && (
+        <HolderTtl key={lockRequest.session} name={name} lockRequest={lockRequest} />
       )}
       {lockRequest.value && <code>{lockRequest.value}</code>}
       {holds && <Awaited name={name} lockRequest={lockRequest} />}
@@ -162,40 +153,19 @@ function useTenures(name: string): readonly Tenure[] {
     if (!visible.value) return;
     const controller = new AbortController();
     const { signal } = controller;
-    let newest = seen;
     const showing = throttle(() => {
-      shown.value = newest.all;
+      shown.value = seen.all;
     });
     void repeatUntilAborted(signal, async () => {
-      for await (newest of isServer.value
-        ? followPast(name, signal)
-        : followPresent(name, seen, signal))
+      // The first holders were already there, so we don't know when they got the lock.
+      let isFirst = true;
+      for await (const holders of followHolders(name, signal)) {
+        seen.observe(holders, isFirst ? undefined : Date.now());
+        isFirst = false;
         showing.schedule();
+      }
     });
     return () => controller.abort();
   }, [name, visible.value]);
   return shown.value;
-}
-
-/** The tenures in the history that the server still has, and those that follow. */
-async function* followPast(name: string, signal: AbortSignal): AsyncGenerator<Tenures> {
-  const history = new KeyHistory(name);
-  for await (const changes of watchHistory(gateway, { range: queueRange(name), signal })) {
-    history.apply(changes);
-    yield history.tenures;
-  }
-}
-
-/** Adds to the tenures that were seen before an interruption. */
-async function* followPresent(
-  name: string,
-  seen: Tenures,
-  signal: AbortSignal,
-): AsyncGenerator<Tenures> {
-  let isFirst = true;
-  for await (const holders of followHolders(name, signal)) {
-    seen.observe(holders, isFirst ? undefined : Date.now());
-    isFirst = false;
-    yield seen;
-  }
 }

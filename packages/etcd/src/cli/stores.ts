@@ -11,7 +11,6 @@ import type { Kv } from '../kv/contract.ts';
 import { parseEtcdUrl } from '../kv/etcd/config.ts';
 import { open as openKv } from '../kv/etcd/open.ts';
 
-
 /** How long commands for operators wait for the answer of a server. */
 export const SERVER_MS_MAX = 120_000;
 
@@ -19,7 +18,7 @@ const RESPONSE_MS_MAX = 3_000;
 
 /** Waits long for a busy server, because an operator would only try again. */
 function openServerKv(url: string, create = false): Promise<Kv> {
-  return openKv(url, isDirectory(url) ? { create } : { callTimeout: SERVER_MS_MAX });
+  return openKv(url, isDirectory(url) ? ({ create } as never) : { callTimeout: SERVER_MS_MAX });
 }
 
 export async function openAsBackend(

@@ -36,10 +36,8 @@ machine, use a tunnel such as ssh -L.`)
   .handle(async ({ port, allowActions = false, ...values }) => {
     await using stores = new CommandStores(values);
     await requireOneStore(stores);
-    const about = { isServer: false, isCommand: true, url: stores.backendName };
-    const server = loopbackServer(
-      consoleSite('/', { storesFor: () => stores, about, mayChange: () => allowActions }),
-    );
+    const about = { isCommand: true, url: stores.backendName };
+    const server = loopbackServer(consoleSite({ stores, about, mayChange: () => allowActions }));
     const address = await listenAt(server, `127.0.0.1:${port}`);
     const stopped = waitForStopSignal();
     printMessage(`console: http://${address}/`);

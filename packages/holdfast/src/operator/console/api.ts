@@ -42,7 +42,7 @@ const READS: ReadRoutes<Reads> = {
   schedules: ({ stores }) => listSchedules(stores),
   runs: async (call) =>
     (await requireSchedule(call)).history(Number(call.query.get('limit')) || RUNS_DEFAULT),
-  'may-change': (call) => mayChange(call, call.query.get('kind') === 'lock'),
+  'may-change': mayChange,
 };
 
 const ACTIONS: Readonly<Record<Action, Route>> = {
@@ -74,19 +74,17 @@ export async function serveApi(
   source: ConsoleSource,
 ): Promise<Response> {
   const query = new URL(request.url).searchParams;
-  const namespace = checkText(query.get('namespace') ?? '', 'namespace');
   const name = checkText(query.get('name') ?? '', 'name');
-  checkRequestSize([namespace, name]);
+  checkRequestSize([name]);
   const call = {
     source,
     request,
-    stores: source.storesFor(namespace),
+    stores: source.stores,
     name,
     query,
     signal: request.signal,
   };
-  // With a Holdfast server, the page watches keys instead, because they also have a history.
-  if (request.method === 'GET' && path === 'holders' && !source.about.isServer)
+  if (request.method === 'GET' && path === 'holders')
     return streamHolders(call, await requireBackend(call));
   const response = await findRoute(request.method, path)(call);
   return Response.json(response ?? null);
@@ -97,7 +95,7 @@ function findRoute(method: string, path: string): Route {
   if (method !== 'POST' || !Object.hasOwn(ACTIONS, path))
     throw new HoldfastError('not-found', 'The console has no such endpoint.');
   return async (call) => {
-    await requirePermission(call, path === 'break');
+    await requirePermission(call);
     const response = await ACTIONS[path as Action](call);
     forgetSurvey(call.stores);
     return response;

@@ -1,5 +1,4 @@
 /** A console API request and its permission check. */
-import { scheduleKey } from '../../client/schedule/record.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Stores } from '../stores.ts';
 import type { About } from './protocol.ts';
@@ -7,13 +6,10 @@ import type { About } from './protocol.ts';
 export const WAIT_MS = 10_000;
 
 export interface ConsoleSource {
-  /**
-   * A Holdfast server creates a client for each request, using the namespace that the user entered.
-   */
-  storesFor(namespace: string): Stores;
+  readonly stores: Stores;
   readonly about: Omit<About, 'namespace'>;
-  /** Whether the user is allowed to modify this key. */
-  mayChange(key: string, request: Request): boolean | Promise<boolean>;
+  /** Whether the user is allowed to perform actions. */
+  mayChange(request: Request): boolean | Promise<boolean>;
 }
 
 export interface Call {
@@ -29,15 +25,11 @@ export interface Call {
 export type Route<T = unknown> = (call: Call) => T | Promise<T>;
 export type ReadRoutes<Responses> = { readonly [Name in keyof Responses]: Route<Responses[Name]> };
 
-export async function mayChange(
-  { source, request, stores, name }: Call,
-  isLock: boolean,
-): Promise<boolean> {
-  const key = isLock ? `${name}/` : scheduleKey(stores.namespace, name);
-  return (await source.mayChange(key, request)) === true;
+export async function mayChange({ source, request }: Call): Promise<boolean> {
+  return (await source.mayChange(request)) === true;
 }
 
-export async function requirePermission(call: Call, isLock = false): Promise<void> {
-  if (!(await mayChange(call, isLock)))
+export async function requirePermission(call: Call): Promise<void> {
+  if (!(await mayChange(call)))
     throw new HoldfastError('permission-denied', "You don't have permission to do this.");
 }

@@ -58,9 +58,9 @@ export function consoleHandler(locks: LockClient, options: ConsoleOptions): Hand
 export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
   const { allowActions = false, label } = options;
   const source: ConsoleSource = {
-    storesFor: () => stores,
-    about: { isServer: false, label },
-    mayChange: (_, request) =>
+    stores,
+    about: { label },
+    mayChange: (request) =>
       typeof allowActions === 'function' ? allowActions(request) : allowActions,
   };
   const respond = secure(async (request) => {

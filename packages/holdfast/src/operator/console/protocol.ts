@@ -25,8 +25,6 @@ import type { ScheduleList } from '../schedules.ts';
 export const CONSOLE_HEADER = 'holdfast-console';
 
 export interface About {
-  /** Whether `holdfast server run` serves this console. Its JSON gateway adds keys, leases, and history. */
-  readonly isServer: boolean;
   /** The backend's URL without credentials, for use in suggested commands. */
   readonly url?: string | undefined;
   /** How suggested commands invoke the CLI. Defaults to `holdfast`. */

@@ -7,20 +7,20 @@ import { routeConsole, secure, serveFile } from './handler.ts';
 
 const SIMULATOR_FILES = ['', 'simulator.js', 'worker.js', 'simulator.css', 'icon.svg'];
 
-/** `path` must start and end with a slash. */
-export function consoleSite(path: string, source: ConsoleSource): Handler {
+export function consoleSite(source: ConsoleSource): Handler {
   return secure(async (request) => {
     const { pathname } = new URL(request.url);
-    if (pathname === path)
+    if (pathname === '/')
       return await routeConsole(request, {
         ...source,
         about: { ...source.about, hasSimulator: true, program: programName() },
       });
-    const location = `${pathname}/`;
-    if (location === path || location === `${path}simulator/`)
+    if (pathname === '/simulator') {
+      const location = '/simulator/';
       return new Response(`This page is at ${location}\n`, { status: 302, headers: { location } });
-    const file = SIMULATOR_FILES.find((name) => pathname === `${path}simulator/${name}`);
-    if (file === undefined) throw new HoldfastError('not-found', `The console is at ${path}`);
+    }
+    const file = SIMULATOR_FILES.find((name) => pathname === `/simulator/${name}`);
+    if (file === undefined) throw new HoldfastError('not-found', 'The console is at /');
     return await serveFile(request, `simulator/${file || 'index.html'}`);
   });
 }
