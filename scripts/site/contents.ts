@@ -18,7 +18,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   ],
   'Locks and leader election': inFolder(
     'guides',
-    'database locks leader redis-and-postgres limits work-distribution',
+    'database locks leader redis-and-postgres limits work-distribution tenants',
   ),
   'Jobs and schedules': inFolder('guides', 'schedules jobs delays-and-ordering effects queues'),
   Databases: inFolder('guides', 'mysql sqlite mongodb redis migrations follow'),
@@ -26,7 +26,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'guides',
     'files object-stores http-services caches devices',
   ),
-  'Shared state and CRDTs': inFolder('guides', 'shared-state unique-names offline'),
+  'Shared state and CRDTs': inFolder('guides', 'shared-state coordination unique-names offline'),
   'Untrusted clients and servers': inFolder(
     'guides',
     'signed-tokens witnesses threshold-signatures',

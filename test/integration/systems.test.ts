@@ -95,12 +95,28 @@ test.each([
 });
 
 test.each(ENTRIES)('the label of $title matches its commands', ({ label, commands }) => {
-  expect(label).toMatch(/^((Real|Delegated)( and simulated)?|Simulated)$/);
+  expect(label).toMatch(/^((Real|Delegated)( and simulated)?|Real and delegated|Simulated)$/);
   expect({
     hasExample: commands.some((command) => command.startsWith('npm run example')),
     hasSimulation: commands.some((command) => command.includes('simulator')),
   }).toEqual({ hasExample: label !== 'Simulated', hasSimulation: /simulated/i.test(label) });
 });
+
+test.each(ENTRIES.filter(({ label }) => /delegated/i.test(label)))(
+  'the example for $title runs on etcd, as its label says',
+  async ({ commands }) => {
+    const name = commands
+      .find((command) => command.includes('example'))!
+      .split(' ')
+      .at(-1)!;
+    const story = (await load('example', name)) as ExampleStory;
+    const needs = [
+      ...Object.keys(story.needs ?? {}),
+      ...(story.parts ?? []).map((part) => part.requires),
+    ];
+    expect(needs).toContain('etcd');
+  },
+);
 
 test('the page has every scenario and algorithm in the simulator', () => {
   const commands = SCENARIOS.map(({ name }) => `npm start -- simulator run ${name}`);

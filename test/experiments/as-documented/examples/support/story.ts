@@ -48,6 +48,7 @@ interface Outline extends Omit<Story, 'run'> {
 }
 
 export interface ExampleStory extends Story, Outline {
+  readonly parts?: readonly Part[];
   /** Like `run`, where the packages are already installed in `scratch`. */
   tell(context: Context): Promise<Report>;
 }
