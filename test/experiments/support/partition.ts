@@ -8,7 +8,7 @@ export interface CuttableProxy {
   cut(): void;
   /** Delivers requests, and holds their answers back. */
   cutAnswers(): void;
-  /** Calls `cutAnswers` as soon as a client sends this text, so that request gets no response. */
+  /** Calls `cutAnswers` as soon as a client sends this text, so its response is held back. */
   cutAnswersAfter(text: string): void;
   readonly areAnswersCut: boolean;
   heal(): void;

@@ -299,7 +299,7 @@ const CELLS = [
     },
   },
   {
-    name: 'reports an unknown outcome if it gives up without a response, and is safe to repeat',
+    name: 'reports an unknown outcome if it gives up without a response, and is safe to retry',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const [cell, observed] = [client.cell('cell'), world.client('b').cell('cell')];
@@ -314,7 +314,7 @@ const CELLS = [
       expectEqual(await world.finish(outcome, 'the call to give up'), 'unknown');
       losses.uninstall();
       const applied = await observed.get();
-      expectEqual(await world.finish(cell.compareAndSet(first, 'b'), 'the repeat'), undefined);
+      expectEqual(await world.finish(cell.compareAndSet(first, 'b'), 'the retry'), undefined);
       expectEqual(await observed.get(), applied);
     },
   },

@@ -25,8 +25,9 @@ export const story = defineStory({
   expected: {
     'the list': 'b,a,c',
     'writes in version order': 'b a c',
-    'hosts reported as failed': 'a,b',
-    'the frozen host is reported': true,
+    'watchers that report the killed host': 2,
+    'watchers that report the frozen host': 2,
+    'watchers that report the healthy host': 0,
     'watchers that kept up, in order': 2,
   },
   controls: [
@@ -44,7 +45,7 @@ export const story = defineStory({
     {
       change: "a host's session lasts an hour without being renewed",
       edits: [['host.ts', "'6s'", "'1h'"]],
-      harm: { 'the frozen host is reported': false },
+      harm: { 'watchers that report the frozen host': 0 },
     },
     {
       change: 'a watcher reads the list once instead of following its changes',
@@ -70,7 +71,7 @@ async function driveOnEtcd(app: Application, context: Context): Promise<Results>
 
 async function drive(app: Application, failBackend: () => Promise<void>): Promise<Results> {
   const killed = await startHost(app, 'a');
-  const [frozen] = await Promise.all([startHost(app, 'b'), startHost(app, 'c')]);
+  const [frozen, healthy] = await Promise.all([startHost(app, 'b'), startHost(app, 'c')]);
   const watchers = await Promise.all([startWatcher(app, 1), startWatcher(app, 2)]);
 
   const slow = app.start('writer-a', 'register.ts a', { pauseAt: { line: 'compareAndSet' } });
@@ -89,18 +90,23 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
   const writes = [b, a, c].flatMap(findLists);
   const { list } = writes.at(-1)!;
   const isInformed = ({ output }: Program): boolean =>
-    output.includes(`sees ${list} `) && findFailures(output).length >= 2;
+    [`sees ${list} `, 'a failed', 'b failed'].every((text) => output.includes(text));
   // In two of the controls, the watchers never find out.
   await eventually(() => watchers.every(isInformed), 'the reports', REPORT_MS_MAX).catch(() => {});
-  const failures = watchers.map(({ output }) => findFailures(output).join());
+  // A host can only leave if its session has survived.
+  healthy.child.stdin.end();
+  await Promise.all(watchers.map((watcher) => watcher.printed(/c (left|failed)/)));
+  const countReports = (host: string): number =>
+    watchers.filter(({ output }) => output.includes(`${host} failed`)).length;
   return {
     'the list': list,
     'writes in version order': writes
       .toSorted((one, other) => one.version - other.version)
       .map((write) => write.list.at(-1))
       .join(' '),
-    'hosts reported as failed': [...new Set(failures)].join(' or '),
-    'the frozen host is reported': failures.some((hosts) => hosts.includes('b')),
+    'watchers that report the killed host': countReports('a'),
+    'watchers that report the frozen host': countReports('b'),
+    'watchers that report the healthy host': countReports('c'),
     'watchers that kept up, in order': watchers.filter((one) => hasKeptUp(one, writes)).length,
   };
 }
@@ -128,10 +134,6 @@ function findLists(output: string): VersionedList[] {
     list: list!,
     version: Number(version),
   }));
-}
-
-function findFailures(output: string): string[] {
-  return (output.match(/\w+(?= failed$)/gm) ?? []).sort();
 }
 
 /** A watcher may skip or repeat a write, but it must never go backward, and must reach the last one. */

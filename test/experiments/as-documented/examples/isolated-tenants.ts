@@ -139,7 +139,7 @@ async function intrude(app: Application): Promise<Results> {
   try {
     app.say("tries to read and block the bakery's locks", 'florist');
     const isConnected = await client.connect().then(() => true, report);
-    const query = (sql: string) => isConnected && client.query(sql).catch(report);
+    const query = (sql: string) => (isConnected ? client.query(sql).catch(report) : undefined);
     const locks = await query("select name from holdfast.lock_request where state = 'held'");
     await query("select pg_advisory_lock(hashtextextended('export', 1214))");
     return {
