@@ -1,12 +1,10 @@
-/** Tests access control for the console's data and actions, both standalone and on a server. */
+/** Tests access control for the console's data and actions. */
 
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { waitUntilStored } from '../../../test/support/schedules.ts';
-import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
-import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/index.ts';
@@ -23,27 +21,27 @@ async function send(url: string, method = 'GET', headers: Record<string, string>
   return { status: response.statusCode, body: await text(response) };
 }
 
-async function stateOf(locks: LockClient, lock = 'secret'): Promise<string> {
-  return (await locks.inspect(lock)).holder ? 'held' : 'free';
+async function stateOf(locks: LockClient): Promise<string> {
+  return (await locks.inspect('secret')).holder ? 'held' : 'free';
 }
 
-/** The query of an action that breaks this lock. */
-async function breakOf(locks: LockClient, lock = 'secret'): Promise<string> {
-  const { token } = (await locks.inspect(lock)).holder!;
+/** The query of an action that breaks the application's lock. */
+async function breakOf(locks: LockClient): Promise<string> {
+  const { token } = (await locks.inspect('secret')).holder!;
   const { namespace } = locks.context;
-  return `break&namespace=${namespace}&name=${namespace}${lock}&token=${token}&generation=0&reason=r`;
+  return `break&name=${namespace}secret&token=${token}&generation=0&reason=r`;
 }
 
-async function startApp(url: string, lock: string, namespace = ''): Promise<LockClient> {
-  const locks = await connect(url, { namespace, log: () => {} });
+async function startApp(namespace = ''): Promise<LockClient> {
+  const locks = await connect('memory:', { namespace, log: () => {} });
   onTestFinished(() => locks.close());
   locks.schedule('s', '0 0 1 1 *', () => {});
-  await Promise.all([locks.acquire(lock), waitUntilStored(locks, 's')]);
+  await Promise.all([locks.acquire('secret'), waitUntilStored(locks, 's')]);
   return locks;
 }
 
 async function standalone(allowActions: ConsoleOptions['allowActions'], namespace = '') {
-  const locks = await startApp('memory:', 'secret', namespace);
+  const locks = await startApp(namespace);
   const server = loopbackServer(consoleHandler(locks, { ...MOUNT, allowActions }));
   onTestFinished(() => server.close().closeAllConnections());
   return { locks, api: `http://${await listenAt(server)}/ops?api` };
@@ -68,28 +66,17 @@ test.each([
   expect(await stateOf(locks)).toBe('free');
 });
 
-/** The two places, besides the `holdfast console` command, that serve the console. */
-const HOSTS = {
-  async 'an application'() {
-    const locks = await startApp('memory:', 'secret');
-    const handler = consoleHandler(locks, { ...MOUNT, allowActions: true });
-    const server = createServer(toNodeHandler(handler));
-    onTestFinished(() => server.close().closeAllConnections());
-    return { locks, api: `http://${await listenAt(server)}/ops?api` };
-  },
-  async 'a server'() {
-    const fixture = await ServerFixture.open();
-    onTestFinished(() => fixture[Symbol.asyncDispose]());
-    const { port, url } = fixture.server;
-    return {
-      locks: await startApp(`etcd://127.0.0.1:${port}`, 'secret'),
-      api: `${url}/console/?api`,
-    };
-  },
-};
+/** Mounts the console on an application's server, which accepts any `Host` header. */
+async function mounted() {
+  const locks = await startApp();
+  const handler = consoleHandler(locks, { ...MOUNT, allowActions: true });
+  const server = createServer(toNodeHandler(handler));
+  onTestFinished(() => server.close().closeAllConnections());
+  return { locks, api: `http://${await listenAt(server)}/ops?api` };
+}
 
 test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither read nor act', async () => {
-  const { locks, api } = await HOSTS['an application']();
+  const { locks, api } = await mounted();
   const from = (origin: string) => ({ ...OWN, host: 'app.test', origin });
   for (const origin of ['http://app.test:8080', 'http://evil.test', 'null']) {
     expect((await send(`${api}=overview`, 'GET', from(origin))).status).toBe(403);
@@ -103,16 +90,15 @@ test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither
   expect((await send(`${api}=overview`, 'GET', proxied)).status).toBe(200);
 });
 
-test.each(Object.entries(HOSTS))('the console of %s shortens long values', async (_, start) => {
-  const { locks, api } = await start();
+test('the console shortens long values', async () => {
+  const { locks, api } = await mounted();
   // JSON needs six characters for each of these.
   const value = '\u0001'.repeat(20_000);
   await locks.election('poller').campaign({ value });
   const { name } = (await locks.backend.queues({ prefix: '', limit: 100 })).items.find(
     ({ holders }) => holders[0]?.value === value,
   )!;
-  const reads = ['overview&queues', `queue&name=${name}`];
-  for (const read of api.includes('/ops') ? [...reads, `holders&name=${name}`] : reads) {
+  for (const read of ['overview&queues', `queue&name=${name}`, `holders&name=${name}`]) {
     const { body } = await fetch(`${api}=${read}`, { headers: OWN });
     let line = '';
     for await (const part of body!.pipeThrough(new TextDecoderStream())) {
@@ -155,7 +141,7 @@ test('a console neither shows nor breaks a lock outside of its namespace', async
   const { locks, api } = await standalone(true, 'shop/');
   await using other = await connect(locks.backend);
   const { token } = await other.acquire('bank/vault');
-  const query = `namespace=bank/&name=bank/vault&token=${token}&generation=0&reason=r&queues`;
+  const query = `name=bank/vault&token=${token}&generation=0&reason=r&queues`;
   expect((await send(`${api}=overview&${query}`)).body).not.toContain('vault');
   for (const [route, method] of [['queue'], ['holders'], ['break', 'POST']])
     expect((await send(`${api}=${route}&${query}`, method)).status).toBe(404);
@@ -178,57 +164,4 @@ test('the backend stops following holders when the browser leaves', async () => 
   const { body } = await fetch(`${api}=holders&name=secret`, { headers: OWN });
   await body!.cancel();
   await expect.poll(() => follow.mock.lastCall?.[1].aborted).toBe(true);
-});
-
-test('on a server, each user and tenant sees and changes only its own', async () => {
-  const fixture = await ServerFixture.openWithAccessControl();
-  onTestFinished(() => fixture[Symbol.asyncDispose]());
-  const root = await fixture.as('root');
-  await root.unary(AuthService.UserAdd, { name: 'acme/x', password: 'pw' });
-  await root.unary(AuthService.UserGrantRole, { user: 'acme/x', role: 'root' });
-  const { port, url } = fixture.server;
-  const ours = await startApp(`etcd://root:${PASSWORDS.root}@127.0.0.1:${port}`, 'ours', 'a/');
-  const theirs = await startApp(`etcd://acme%2Fx:pw@127.0.0.1:${port}`, 'theirs', 'a/');
-  const as = async (name: string, password: string) => ({
-    ...OWN,
-    authorization: (await root.unary(AuthService.Authenticate, { name, password })).token,
-  });
-  const [ann, eve, tenant] = [
-    await as('ann', PASSWORDS.ann),
-    await as('eve', PASSWORDS.eve),
-    await as('acme/x', 'pw'),
-  ];
-  const at = (path: string): string =>
-    `${url}/console/?api=${path}&namespace=a/&name=${path === 'queue' ? 'a/s' : 's'}`;
-
-  for (const path of ['overview', 'queue', 'schedules', 'pause']) {
-    const users = [OWN, { ...OWN, authorization: 'forged' }, eve];
-    const answers = await Promise.all(
-      users.map((user) => send(at(path), path === 'pause' ? 'POST' : 'GET', user)),
-    );
-    expect([path, ...answers.map(({ status }) => status)]).toEqual([path, 401, 401, 403]);
-  }
-  expect((await send(at('overview'), 'GET', ann)).body.match(/ours|theirs/g)).toEqual(['ours']);
-  expect((await send(at('overview'), 'GET', tenant)).body.match(/ours|theirs/g)).toEqual([
-    'theirs',
-  ]);
-  const states = async () => [await stateOf(ours, 'ours'), await stateOf(theirs, 'theirs')];
-  await send(`${url}/console/?api=${await breakOf(ours, 'ours')}`, 'POST', tenant);
-  expect(await states()).toEqual(['held', 'held']);
-  await send(`${url}/console/?api=${await breakOf(theirs, 'theirs')}`, 'POST', tenant);
-  expect(await states()).toEqual(['held', 'free']);
-  const { token } = await ours.acquire('x');
-  const breakAs = (user: typeof ann) =>
-    send(
-      `${url}/console/?api=break&namespace=a/&name=a/x&token=${token}&generation=0&reason=r`,
-      'POST',
-      user,
-    );
-  expect([
-    (await breakAs(eve)).status,
-    (await breakAs(tenant)).body,
-    // She may write the lock, but has no permission for forced releases.
-    (await breakAs(ann)).status,
-    (await breakAs(await as('root', PASSWORDS.root))).body,
-  ]).toEqual([403, 'false', 403, 'true']);
 });

@@ -1,7 +1,8 @@
-/** Tests the console in a real browser, against a real server with real clients holding locks. */
+/** Tests the console in a real browser, with real clients holding locks. */
 
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
@@ -23,13 +24,14 @@ import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
 import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
-import { etcdBackend } from '../../etcd/src/backend/backend.ts';
-import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
-import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
-import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import type { Backend } from '../../holdfast/src/backend/contract.ts';
+import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
+import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
+import { consoleSite } from '../../holdfast/src/operator/console/site.ts';
+import { findStores } from '../../holdfast/src/operator/stores.ts';
 
-const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
+const FLAGS = ['--no-sandbox'];
 const WAIT_MS = 20_000;
 
 /** Scripts for the browser. */
@@ -39,9 +41,36 @@ const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
   .flatMap((part) => document.querySelector(part) ?? [])
   .map(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth))`;
 
+const BACKEND_URL = 'etcd://locks.example:2379';
+
+interface Site {
+  readonly backend: Backend;
+  readonly url: string;
+  readonly port: number;
+  close(): Promise<void>;
+}
+
+/** Serves the console and the simulator for a new backend, the way `holdfast console` does. */
+async function startSite(port = 0): Promise<Site> {
+  const backend = openMemoryBackend();
+  // A slow machine may need more than the time limit of a survey to list 20,000 locks.
+  const client = await connect(backend, { clock: clockWithoutTimeouts });
+  const about = { isCommand: true, url: BACKEND_URL };
+  const server = loopbackServer(
+    consoleSite({ stores: findStores(client), about, mayChange: () => true }),
+  );
+  await once(server.listen(port, '127.0.0.1'), 'listening');
+  const bound = (server.address() as AddressInfo).port;
+  const close = async (): Promise<void> => {
+    server.close().closeAllConnections();
+    await client.close();
+  };
+  return { backend, url: `http://127.0.0.1:${bound}/`, port: bound, close };
+}
+
 describe.skipIf(!installed('chromium'))('the console', () => {
   let browser: Browser;
-  let fixture: ServerFixture;
+  let site: Site;
   let locks: LockClient;
   /** The errors that the browser logged. */
   let errors: string[];
@@ -57,16 +86,16 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   afterAll(() => browser?.close());
 
   beforeEach(async () => {
-    // A slow machine may need more than the time limit of a survey to list 20,000 locks.
-    fixture = await ServerFixture.open({ clock: clockWithoutTimeouts });
-    locks = await connect(etcdBackend(fixture.kv), { holder: 'api-7' });
+    site = await startSite();
+    locks = await connect(site.backend, { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
   afterEach(async () => {
     await Promise.all(browser.contexts().map((context) => context.close()));
     await locks.close();
-    await fixture[Symbol.asyncDispose]();
+    await site.close();
+    await site.backend.close();
     expect(errors.filter((line) => !expectedErrors?.test(line))).toEqual([]);
   });
 
@@ -81,16 +110,23 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       if (line.type() === 'error') errors.push(line.text());
     });
     page.on('pageerror', (error) => errors.push(error.message));
-    await page.goto(new URL(hash || '/', `${fixture.server.url}/console/`).href);
+    await page.goto(new URL(hash, site.url).href);
     return page;
+  }
+
+  /** Acquires the locks `PREFIX/0` to `PREFIX/(count - 1)`, a hundred at a time. */
+  async function acquireMany(prefix: string, count: number): Promise<void> {
+    for (let from = 0; from < count; from += 100)
+      await locks.acquire(
+        Array.from({ length: 100 }, (_, i) => `${prefix}/${from + i}`),
+        { ttl: '10m' },
+      );
   }
 
   test('shows first steps without locks, and a lock as soon as there is one', async () => {
     const page = await open();
     await page.getByText('No locks are held right now').waitFor();
-    await page
-      .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
-      .waitFor();
+    await page.getByText(`holdfast run --url ${BACKEND_URL} orders/42`).waitFor();
     const grant = await locks.acquire('orders/42');
     await page.getByRole('link', { name: '1 Locks held' }).click();
     const row = page.locator('a.row', { hasText: 'orders/42' });
@@ -102,7 +138,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('shows which replica of a distribution holds a name, and which one waits for it', async () => {
-    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
+    const other = await connect(site.backend, { holder: 'api-8' });
     onTestFinished(() => other.close());
     const page = await open('#/distributions');
     await page.getByText('No process is running locks.distribute').waitFor();
@@ -144,7 +180,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test.for(['directory', 'postgres'])(
-    'holdfast console shows locks, refusals and schedules, and nothing of etcd: %s',
+    'holdfast console shows locks, rejected writes, and schedules: %s',
     async (backend, { skip }) => {
       skip(backend === 'postgres' && !installed('postgres'));
       const server = backend === 'postgres' ? await startPostgres() : undefined;
@@ -216,12 +252,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('ten thousand locks show as about thirty rows, and / finds one', async () => {
-    const { id } = await fixture.kv.grantLease({ ttlMs: 600_000 });
-    for (let from = 0; from < 10_000; from += 100) {
-      const keys = Array.from({ length: 100 }, (_, i) => `seats/${from + i}/${id.toString(16)}`);
-      const put = (key: string) => ({ type: 'put' as const, key: utf8(key), value: utf8('') });
-      await fixture.kv.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
-    }
+    await acquireMany('seats', 10_000);
     const page = await open('#/locks');
     await page.getByText('10,000 shown').waitFor();
     expect(await page.locator('a.row').count()).toBeLessThan(60);
@@ -234,20 +265,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('says when there are more locks than it lists, and still shows each on its page', async () => {
-    const { id: lease } = await fixture.kv.grantLease({ ttlMs: 600_000 });
-    const puts = (from: number) =>
-      Array.from({ length: 100 }, (_, i) => utf8(`a/${from + i}/${lease.toString(16)}`));
-    for (let from = 0; from < 21_100; from += 100) {
-      const success = puts(from).map((key) => ({
-        type: 'put' as const,
-        key,
-        value: utf8(''),
-        lease,
-      }));
-      await fixture.kv.txn({ success });
-    }
+    await acquireMany('a', 21_100);
     await locks.acquire('z');
-    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
+    const other = await connect(site.backend, { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
     await page.getByText("Some of the state couldn't be read").waitFor();
@@ -261,12 +281,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.close();
   });
 
-  test('a holder whose lock request is older than the compacted history is still shown', async () => {
+  test('the timeline shows a holder from before the page opened, and a waiter once it has the lock', async () => {
     await locks.acquire('printer');
-    const { revision } = await fixture.kv.status().then(({ header }) => header);
-    await locks.cell('x').compareAndSet(0, 'x');
-    await fixture.kv.compact(revision + 1);
-    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
+    const other = await connect(site.backend, { holder: 'api-8' });
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.acquire('printer');
@@ -280,62 +297,6 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.close();
   });
 
-  test('shows the history of a key, new changes, metrics and leases', async () => {
-    const cell = locks.cell('orders/42');
-    await cell.update(() => '{"state":"new"}');
-    await cell.update(() => '{"state":"paid"}');
-    const page = await open('#/keys/orders%2F42');
-    await page.getByText('"state": "paid"').waitFor();
-    await page.getByText('"state": "new"').waitFor();
-    await page.getByRole('link', { name: 'Server' }).click();
-    await page.getByRole('link', { name: 'Changes' }).click();
-    await page.locator('a.row', { hasText: 'orders/42' }).nth(1).waitFor();
-    await cell.update(() => 'late');
-    await page.locator('a.row', { hasText: 'late' }).waitFor();
-    await page.getByRole('link', { name: 'Server' }).click();
-    await page.locator('.row', { hasText: 'holdfast_leases' }).waitFor();
-    await page.getByRole('link', { name: 'Leases' }).click();
-    await page.getByText('There are no leases.').or(page.locator('a.row')).first().waitFor();
-  });
-
-  test('a signed-in user sees the keys that this user may read, and no others', async () => {
-    await locks.acquire('a/1');
-    await locks.acquire('z/1');
-    await fixture.withAccessControl();
-    const page = await open('#/locks');
-    const signIn = async (name: string, password: string): Promise<void> => {
-      // Types as slowly as people do, because a repeated request must not replace the form
-      // meanwhile.
-      await page.getByLabel('Name', { exact: true }).fill('');
-      await page.getByLabel('Name', { exact: true }).pressSequentially(name, { delay: 500 });
-      await page.getByLabel('Password').fill(password);
-      await page.getByRole('button', { name: 'Sign in' }).click();
-    };
-    await signIn('ann', 'wrong');
-    await page.getByText('authentication failed').waitFor();
-    await signIn('ann', PASSWORDS.ann);
-    await page.getByText('permission to read every key').waitFor();
-    await page.getByLabel('namespace').fill('a');
-    await page.keyboard.press('Enter');
-    await page.locator('a.row', { hasText: 'a/1' }).waitFor();
-    expect(await page.getByText('z/1').count()).toBe(0);
-    await page.getByRole('button', { name: 'sign out' }).click();
-    await page.getByLabel('Name', { exact: true }).waitFor();
-    await page.getByLabel('namespace').fill('');
-    await page.keyboard.press('Enter');
-    await signIn('root', PASSWORDS.root);
-    await page.locator('a.row', { hasText: 'z/1' }).waitFor();
-    // The new password invalidates the token, while the watch opened with it continues.
-    const root = await fixture.as('root');
-    await root.unary(AuthService.UserChangePassword, { name: 'root', password: 'another-4714' });
-    await page.getByLabel('Name', { exact: true }).waitFor();
-    expect(await page.getByText('z/1').count()).toBe(0);
-    await signIn('root', 'another-4714');
-    await page.locator('a.row', { hasText: 'z/1' }).waitFor();
-    // The browser logs every failed response. These are expected.
-    expectedErrors = /status of 40[0-3]/;
-  });
-
   test("shows a schedule's last result, without any controls", async () => {
     const page = await open('#/schedules');
     await page.getByText('There are no schedules').waitFor();
@@ -346,7 +307,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByRole('button', { name: /Run now|Pause/ }).count()).toBe(0);
   });
 
-  test("keeps the server's low-level pages out of the main menu, and hides the database's", async () => {
+  test("keeps distributions out of the main menu, and hides the database's pages", async () => {
     const page = await open('#/jobs');
     await page.getByText('Nothing needs attention').waitFor();
     const menu = page.getByRole('navigation', { name: 'Main' });
@@ -355,13 +316,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       'Schedules',
       'Locks',
       'Rejected writes',
-      'Server',
       'Simulator',
     ]);
-    await menu.getByRole('link', { name: 'Server' }).click();
-    await page.getByRole('navigation', { name: 'Server' }).getByText('Keys').click();
-    await page.locator('.tabs [aria-current]', { hasText: 'Keys' }).waitFor();
-    expect(await menu.locator('[aria-current]').textContent()).toBe('Server');
+    await menu.getByRole('link', { name: 'Locks' }).click();
+    await page.getByRole('navigation', { name: 'Locks' }).getByText('Distributions').click();
+    await page.locator('.tabs [aria-current]', { hasText: 'Distributions' }).waitFor();
+    expect(await menu.locator('[aria-current]').textContent()).toBe('Locks');
   });
 
   test('fits on a phone, including in dark mode', async () => {
@@ -374,10 +334,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByText('Europe/Berlin').count()).toBe(0);
     expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    for (const title of ['Locks', 'Rejected writes', 'Server', 'Leases', 'Keys']) {
+    for (const title of ['Locks', 'Distributions', 'Rejected writes']) {
       expect(await page.getByRole('link', { name: 'Overview' }).isVisible()).toBe(false);
-      if (title !== 'Leases' && title !== 'Keys')
-        await page.getByRole('button', { name: 'Menu' }).click();
+      if (title !== 'Distributions') await page.getByRole('button', { name: 'Menu' }).click();
       await page.getByRole('link', { name: title, exact: true }).click();
       await page.locator(`:is(h1, .tabs [aria-current]):text-is('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });
@@ -526,59 +485,33 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
   });
 
-  test.skipIf(!installed('openssl'))('works over TLS, on the gRPC port', async () => {
-    const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
-    const [cert, key] = [join(directory, 'cert.pem'), join(directory, 'key.pem')];
-    const made = ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1'];
-    spawnSync('openssl', [
-      ...made,
-      '-nodes',
-      '-subj',
-      '/CN=localhost',
-      '-out',
-      cert,
-      '-keyout',
-      key,
-    ]);
-    await fixture[Symbol.asyncDispose]();
-    fixture = await ServerFixture.open({
-      tls: { cert: readFileSync(cert), key: readFileSync(key) },
-    });
-    rmSync(directory, { recursive: true });
-    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
-    const page = await open('', { ignoreHTTPSErrors: true });
-    await page.getByText('No locks are held right now').waitFor();
-    await other.acquire('orders/42');
-    await page.locator('a.ranked', { hasText: 'api-8' }).waitFor();
-    const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
-    expect(await page.evaluate(protocol)).toBe('http/1.1');
-    // A watch that outlived its view or stayed in a hidden tab would soon take all six connections.
+  test("hidden tabs don't use up the browser's six connections to the console", async () => {
+    await locks.acquire('orders/42');
+    const page = await open();
     for (let tabs = 0; tabs < 7; tabs++) {
       const tab = await page.context().newPage();
       await tab.goto(page.url());
-      await tab.locator('a.ranked', { hasText: 'api-8' }).click();
-      await tab.getByRole('link', { name: 'Server' }).click();
-      await tab.getByRole('link', { name: 'Changes' }).first().click();
+      // A lock's page keeps a request open to follow its holders.
+      await tab.locator('a.ranked', { hasText: 'api-7' }).click();
+      await tab.locator('.tenure.held').waitFor();
       await tab.evaluate(`Object.defineProperty(document, 'hidden', { value: true });
         document.dispatchEvent(new Event('visibilitychange'))`);
     }
-    await other.close();
   });
 
   test('shows a lost connection and reconnects automatically', async () => {
-    const { port } = fixture.server;
     await locks.acquire('printer');
     const page = await open('#/queue/printer');
     await page.locator('.connection.live').waitFor();
-    await fixture.server.close();
+    await site.close();
     await page.locator('.connection.failed').waitFor();
     await page.locator('.lock-request', { hasText: 'api-7' }).waitFor();
     await locks.close();
-    await fixture.kv.close();
-    fixture = await ServerFixture.open({ listen: { port } });
+    await site.backend.close();
+    site = await startSite(site.port);
     await page.locator('.connection.live').waitFor();
     await page.locator('.lock-request').waitFor({ state: 'detached' });
-    const other = await connect(etcdBackend(fixture.kv), { holder: 'api-8' });
+    const other = await connect(site.backend, { holder: 'api-8' });
     await other.acquire('printer');
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();
