@@ -55,5 +55,5 @@ jobs:
           cache: npm
       - run: npm run build
       - run: >-
-          npx vitest run src/base/ src/model/ src/client/ src/backend/local/ src/storage/ src/guard/grants/ src/guard/signed-tokens/
+          npx vitest run src/base/ src/model/ src/client/ src/backend/local/ src/storage/ src/guard/grants/
           src/kv/mvcc/ src/wire/grpc/ src/wire/http2/ packages/console/src/ packages/simulator/

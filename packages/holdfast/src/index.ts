@@ -90,5 +90,4 @@ export type {
   ScheduledRunReport,
 } from './model/jobs.ts';
 export { NonRetryableError } from './model/non-retryable.ts';
-export type { SignedToken } from './model/signed-token.ts';
 export type { Token } from './model/token.ts';

@@ -69,7 +69,6 @@ export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
 export { type CallbackScope, createGuard } from './guard/handle.ts';
-export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,
   type CertifyRequest,
@@ -82,6 +81,7 @@ export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
+export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,
   EPOCH_NUMBER_MAX,
@@ -93,18 +93,8 @@ export {
   revisionByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export {
-  isKeyId,
-  NAME_LENGTH_MAX,
-  SIGNED_TOKEN_LIFE_MS_MAX,
-  type SignedTokenClaims,
-  writeSignedToken,
-} from './model/signed-token.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
-export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
-export { CONSOLE_HEADER } from './operator/console/protocol.ts';
-export { findStores } from './operator/stores.ts';
 export { checkPackageVersion } from './peer.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';

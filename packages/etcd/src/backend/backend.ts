@@ -9,7 +9,6 @@ import {
   type Clock,
   HoldfastError,
   type LockRequest,
-  type SignedToken,
   type StoredRecord,
 } from 'holdfast';
 import {
@@ -17,7 +16,6 @@ import {
   type Batch,
   backendClosed,
   type EpochRequest,
-  type Hold,
   type Notice,
   type OpenedSession,
   type Page,
@@ -41,7 +39,6 @@ import type { Kv } from '../kv/contract.ts';
 import { toLibraryError } from '../kv/model/errors.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
-import { readHolder } from './data/read-lock-requests.ts';
 import { epochOf, followHolders, followRecords, readQueues, readRecords } from './data/reads.ts';
 import { ignore, read, Store } from './data/store.ts';
 import { batchLength } from './session/batch.ts';
@@ -168,26 +165,6 @@ class EtcdBackend implements Backend {
       await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
     }
     return await this.status(signal);
-  }
-
-  async signToken(id: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken> {
-    const { tokenSigner } = this.#store.kv;
-    const { name, token } = hold;
-    if (!tokenSigner)
-      throw new HoldfastError(
-        'unsupported',
-        `Can't sign the token for "${name}" because etcd doesn't support signed tokens. Use a Holdfast server instead.`,
-      );
-    const key =
-      this.#sessions.get(id)?.session.findHeld(hold)?.key ??
-      (await readHolder(this.#store.reader(signal), hold))?.kv.key;
-    const request = key && { key, token, lease: parseSessionId(id).lease };
-    const signedToken =
-      request &&
-      (await tokenSigner.signToken(request, { signal }).catch(ignore('lease-not-found')));
-    if (!signedToken)
-      throw new HoldfastError('lock-lost', `Lock "${name}" is not held with token ${token}.`);
-    return signedToken;
   }
 
   close(): Promise<void> {

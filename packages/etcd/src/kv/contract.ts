@@ -23,7 +23,6 @@ import type { Bytes } from 'holdfast/internal';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from './model/lease.ts';
 import type { KeyRange } from './model/range.ts';
 import type { AlarmName, KvMetricsSnapshot, Status } from './model/status.ts';
-import type { TokenSigner } from './model/token.ts';
 import type {
   Header,
   LeaseId,
@@ -158,9 +157,6 @@ export interface Kv extends AsyncDisposable {
 
   /** Synchronous operations; only in stores that have their data in this process. */
   readonly synchronous?: SynchronousKv;
-
-  /** Signs tokens for guards; only on Holdfast servers. */
-  readonly tokenSigner?: TokenSigner;
 
   /**
    * The backend ID, if a Holdfast server provides it. Otherwise it is stored under

@@ -23,7 +23,6 @@
  * A backend never keeps the process alive on its own. The client does that while a call is pending.
  */
 import { type ErrorCode, HoldfastError } from '../model/errors.ts';
-import type { SignedToken } from '../model/signed-token.ts';
 import type { Token } from '../model/token.ts';
 
 export interface Backend extends AsyncDisposable {
@@ -121,13 +120,6 @@ export interface Backend extends AsyncDisposable {
    * @beta
    */
   beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status>;
-
-  /**
-   * Signs an exclusive holder's fencing token. Only Holdfast servers support this. Throws
-   * `lock-lost` if the lock is no longer held, or `unsupported` if the server can't sign tokens.
-   * @beta
-   */
-  signToken?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SignedToken>;
 
   /**
    * Identifies the PostgreSQL database that the backend lives in. A guard on the same database can

@@ -119,7 +119,7 @@ async function continueTokens(to: Backend, source: Status): Promise<void> {
   if (continues(target, source)) return;
   const request = { after: target.epoch, above: lastToken, backendId };
   const begun = await to.beginEpoch(request).catch(async (error) => {
-    // A tenant can set the backend ID but can't advance tokens. That's fine if an administrator
+    // An etcd user with limited permissions can't advance tokens. That's fine if an administrator
     // already advanced them before the copy.
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
     const present = await to.status();
@@ -156,7 +156,7 @@ async function* lastingRecords(backend: Backend): AsyncGenerator<StoredRecord> {
       // Other etcd clients may have stored binary values.
       if (backend.properties.name === 'etcd' && /[\0\ufffd]/.test(record.value)) {
         throw invalidArgument(
-          `The value of ${JSON.stringify(record.key)} isn't valid text, so it can only be copied to an etcd-compatible server.`,
+          `The value of ${JSON.stringify(record.key)} isn't valid text, so it can't be copied as a record. Delete the key from the source, or use "etcdctl snapshot save" to move all of etcd's data.`,
         );
       }
       if (!EPHEMERAL.test(record.key) && record.key !== SIGNER_KEY) yield record;
@@ -171,7 +171,7 @@ async function* toWrites(records: AsyncIterable<StoredRecord>): AsyncGenerator<C
     const size = Buffer.byteLength(key + value);
     if (size > LIMITS.batchBytes || Buffer.byteLength(key) > LIMITS.keyBytes) {
       throw invalidArgument(
-        `${JSON.stringify(key)} is too large for a record, so it can only be copied to an etcd-compatible server.`,
+        `${JSON.stringify(key)} is too large for a record, so it can't be copied. Delete the key from the source, or use "etcdctl snapshot save" to move all of etcd's data.`,
       );
     }
     if (changes.length === LIMITS.items || bytes + size > LIMITS.batchBytes) {

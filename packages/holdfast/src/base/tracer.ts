@@ -19,20 +19,13 @@ export interface Span {
   end(): void;
 }
 
-/** Reads a request header by its lowercase name. @beta */
-export type ReadField = (name: string) => string | undefined;
-
 /** @beta */
 export interface SpanOptions {
-  /** @default internal */
-  readonly kind?: 'internal' | 'server';
   readonly attributes?: Attributes;
-  /** An incoming request's headers, which may carry the caller's trace context. */
-  readonly from?: ReadField;
 }
 
 export interface Tracer {
-  /** Starts a span. Its parent comes from `options.from`, or defaults to the active span. @beta */
+  /** Starts a span as a child of the active span. @beta */
   start(name: string, options?: SpanOptions): Span;
   /** Runs `callback` with this span active, including across `await`. @beta */
   within<T>(span: Span, callback: () => T): T;

@@ -8,12 +8,10 @@ import { hostAndPort } from './address.ts';
 import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
-import { command as signingKeys } from './guards/signing-keys.ts';
 import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 
 test.each([
-  ['--server', signingKeys, ['--server', 'etcd://127.0.0.1:1']],
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
 ])('%s of another verb is rejected', async (option, command, args) => {
@@ -42,8 +40,8 @@ test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
   },
 );
 
-test.each([[signingKeys], [guard]])('an unknown verb is rejected', async (command) => {
-  await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
+test('an unknown verb is rejected', async () => {
+  await expect(guard.run(['htp'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
 test.each([

@@ -28,10 +28,6 @@ interface ServerStores {
     to: string,
     options: CopyOptions,
   ): Promise<{ keys: number; leases: number }>;
-  rotateSigningKeys(
-    url: string,
-    options: { readonly discard: boolean },
-  ): Promise<{ keyId: string; published: readonly string[] }>;
   backUp(url: string): AsyncIterable<Uint8Array>;
   readHealth(url: string): Promise<{ version: string; isCorrupt: boolean; isAlmostFull: boolean }>;
   /** Resolves to `undefined` if the server doesn't report its time. */

@@ -33,7 +33,6 @@ const COMMANDS: Commands = {
     user: () => loadCommand('@holdfast/etcd', 'user'),
     role: () => loadCommand('@holdfast/etcd', 'role'),
     tenant: () => loadCommand('@holdfast/etcd', 'tenant'),
-    'signing-keys': () => import('./guards/signing-keys.ts'),
   }),
   store: group('store', "Maintain a store (a lock backend's data)", {
     backup: () => import('./store/backup.ts'),

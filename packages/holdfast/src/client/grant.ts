@@ -16,13 +16,11 @@ import type { Certification } from '../model/certification.ts';
 import { HoldfastError, type LossReason } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
 import { checkText } from '../model/names.ts';
-import type { SignedToken } from '../model/signed-token.ts';
 import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
 import { CONFIRMATION_MS } from './session/requests.ts';
 import type { Loss, OwnLockRequest, Session } from './session/session.ts';
-import { SignedTokenCache, type SignedTokenOptions } from './signed-tokens.ts';
 
 /** What a primitive passes to the `Grant` constructor. */
 export interface GrantInit {
@@ -69,7 +67,6 @@ export class Grant implements AsyncDisposable {
   #ended: Loss | undefined;
   #error: HoldfastError | undefined;
   #releasing: Promise<void> | undefined;
-  #signedTokens: readonly SignedTokenCache[] | undefined;
 
   /** @internal */
   constructor(init: GrantInit) {
@@ -257,33 +254,6 @@ export class Grant implements AsyncDisposable {
     }
     return this.held;
   };
-
-  /**
-   * Returns the fencing token signed by the server, for guards that require signed tokens. Signed
-   * tokens are short-lived, so call this before each use. The result is cached while it's fresh.
-   *
-   * This only works for locks and elections. Throws `unsupported` if the backend isn't a Holdfast
-   * server, and `lock-lost` if you no longer hold the lock.
-   * @beta
-   */
-  readonly signedToken = (options?: SignedTokenOptions): Promise<SignedToken> =>
-    this.signedAt(0, options);
-
-  /** Returns the signed token for the lock name at index `at`. @internal */
-  protected async signedAt(at: number, options?: SignedTokenOptions): Promise<SignedToken> {
-    this.ensureHeld();
-    if (this.certification)
-      throw new HoldfastError(
-        'unsupported',
-        `"${this.name}" is certified by witnesses, so it doesn't have a signed token. Configure the guard with \`witnesses\` instead of \`signedTokens\`.`,
-      );
-    this.#signedTokens ??= this.lockRequest.holds.map(
-      (hold) => new SignedTokenCache(this.context, this.session, hold),
-    );
-    const signedToken = await this.#signedTokens[at]!.get(options);
-    this.ensureHeld();
-    return signedToken;
-  }
 
   /** Replaces the value that a leader or group member publishes to other clients. @internal */
   protected async setValue(value: string, options: WaitOptions): Promise<void> {

@@ -124,7 +124,6 @@ describe('the list of suites', () => {
   const SHARED_PARTS = [
     'guard/grants/',
     'guard/marks/',
-    'guard/signed-tokens/',
     'guard/metrics.ts',
     'testing/guard/suite.ts',
   ];

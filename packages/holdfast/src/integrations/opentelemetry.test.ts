@@ -2,18 +2,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import { SpanStatusCode, trace } from '@opentelemetry/api';
 import { type ReadableSpan, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { registerSpans } from '../../../../test/support/spans.ts';
 import { eventually, turn } from '../../../../test/support/waiting.ts';
-import { openMemoryKv } from '../../../etcd/src/kv/memory/kv.ts';
-import { type RunningServer, serve } from '../../../etcd/src/server/serve.ts';
-import { KVService, WatchService } from '../../../etcd/src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../etcd/src/wire/net/client/grpc-client.ts';
 import type { Backend } from '../backend/contract.ts';
 import { openMemoryBackend } from '../backend/memory.ts';
-import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
 import { connect, type LockClient, type LockClientOptions } from '../client/client.ts';
 import { guardFiles } from '../guard/file/index.ts';
@@ -38,16 +33,6 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
   await backend.close();
 });
-
-async function serving(traced: boolean): Promise<RunningServer> {
-  const server = await serve({
-    kv: await openMemoryKv(),
-    listen: { port: 0 },
-    ...(traced ? { tracer } : {}),
-  });
-  closing.push(() => server.close());
-  return server;
-}
 
 async function clientOn(
   target: string | Backend,
@@ -180,84 +165,13 @@ test('every primitive that grants something makes both spans', async () => {
   expect(kinds('holdfast.hold')).toEqual(expected);
 });
 
-describe('a server', () => {
-  test("continues from the context in our backend's metadata", async () => {
-    const server = await serving(true);
-    const locks = await clientOn(`etcd://127.0.0.1:${server.port}`);
-    await locks.withLock('opens the session', () => {});
-    spans.clear();
-    const grant = await locks.acquire('a');
-    const acquire = only('holdfast.acquire');
-    const txn = only('etcdserverpb.KV/Txn');
-    expect(traceOf(txn)).toBe(traceOf(acquire));
-    expect(txn.parentSpanContext?.spanId).toBe(idOf(acquire));
-    expect(txn.parentSpanContext?.isRemote).toBe(true);
-    expect(txn.kind).toBe(SpanKind.SERVER);
-    expect(txn.attributes).toEqual({
-      'rpc.system': 'grpc',
-      'rpc.service': 'etcdserverpb.KV',
-      'rpc.method': 'Txn',
-      'rpc.grpc.status_code': 0,
-    });
-    await grant.release();
-  });
-
-  test('makes none without a tracer, and our backend carries none without one', async () => {
-    const silent = await serving(false);
-    const client = new GrpcClient({ port: silent.port });
-    await client.unary(KVService.Range, { key: utf8('a') });
-    expect(spans.all()).toEqual([]);
-    client.destroy();
-    const server = await serving(true);
-    const locks = await connect(`etcd://127.0.0.1:${server.port}`);
-    const outer = tracer.start('outer');
-    await tracer.within(outer, () => locks.cell('a').get());
-    expect(spans.named('etcdserverpb.KV/Txn').at(-1)!.parentSpanContext).toBeUndefined();
-    outer.end();
-    await locks.close();
-  });
-
-  test("continues from the JSON gateway's traceparent", async () => {
-    const server = await serving(true);
-    const traceId = '0af7651916cd43dd8448eb211c80319c';
-    const headers = { traceparent: `00-${traceId}-b7ad6b7169203331-01` };
-    const body = JSON.stringify({ key: 'YQ==' });
-    await fetch(`${server.url}/v3/kv/range`, { method: 'POST', headers, body });
-    const span = only('etcdserverpb.KV/Range');
-    expect(traceOf(span)).toBe(traceId);
-    expect(span.parentSpanContext?.spanId).toBe('b7ad6b7169203331');
-    await fetch(`${server.url}/v3/kv/range`, {
-      method: 'POST',
-      headers: { traceparent: 'nonsense' },
-      body,
-    });
-    const [, second] = spans.named('etcdserverpb.KV/Range');
-    expect(second?.parentSpanContext).toBeUndefined();
-  });
-
-  test('says of a refused call what it was refused with', async () => {
-    const server = await serving(true);
-    const client = new GrpcClient({ port: server.port });
-    closing.push(async () => client.destroy());
-    await expect(client.unary(KVService.Range, { key: utf8('') })).rejects.toThrow('key');
-    const span = only('etcdserverpb.KV/Range');
-    expect(span.attributes['rpc.grpc.status_code']).toBe(3);
-    expect(span.status.code).toBe(SpanStatusCode.ERROR);
-  });
-
-  test('makes one span of a stream, which ends with it', async () => {
-    const server = await serving(true);
-    const client = new GrpcClient({ port: server.port });
-    closing.push(async () => client.destroy());
-    const watch = client.stream(WatchService.Watch);
-    watch.send({ createRequest: { key: utf8('a') } });
-    // Not `for await`, because leaving the loop would end the call.
-    await watch.responses()[Symbol.asyncIterator]().next();
-    await pause(20);
-    expect(spans.named('etcdserverpb.Watch/Watch')).toEqual([]);
-    client.destroy();
-    await eventually(() => spans.named('etcdserverpb.Watch/Watch').length === 1, 'its end');
-  });
+test('returns headers that carry the active span, and none outside of a span', () => {
+  const outer = tracer.start('outer');
+  const fields = tracer.within(outer, () => tracer.fields());
+  outer.end();
+  const span = only('outer');
+  expect(fields).toEqual([['traceparent', `00-${traceOf(span)}-${idOf(span)}-01`]]);
+  expect(tracer.fields()).toEqual([]);
 });
 
 test('a guard makes a span of each check, with the mark that refused', async () => {

@@ -8,27 +8,19 @@
 
 import {
   type Span as ApiSpan,
-  type AttributeValue,
   context,
   INVALID_SPAN_CONTEXT,
   propagation,
-  SpanKind,
   SpanStatusCode,
-  type TextMapGetter,
   type TextMapSetter,
   trace,
 } from '@opentelemetry/api';
-import type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
+import type { Attributes, Span, Tracer } from '../base/tracer.ts';
 import { VERSION } from '../model/version.ts';
 import { checkPeer } from '../peer.ts';
 
 /** The name of the instrumentation scope. */
 const SCOPE = 'holdfast';
-
-const GETTER: TextMapGetter<ReadField> = {
-  get: (read, name) => read(name.toLowerCase()),
-  keys: () => [],
-};
 
 const SETTER: TextMapSetter<[string, string][]> = {
   set: (fields, name, value) => {
@@ -44,10 +36,10 @@ export function openTelemetry(): Tracer {
   checkPeer('@opentelemetry/api');
   const tracer = trace.getTracer(SCOPE, VERSION);
   return {
-    start(name, options = {}) {
+    start(name, { attributes = {} } = {}) {
       let span = trace.wrapSpanContext(INVALID_SPAN_CONTEXT);
       ignoreErrors(() => {
-        span = tracer.startSpan(name, apiOptions(options), parentOf(options));
+        span = tracer.startSpan(name, { attributes });
       });
       return new ApiSpanAdapter(span);
     },
@@ -70,18 +62,6 @@ function ignoreErrors(call: () => void): void {
     // A tracing error must not fail the traced call, which could leak a lock that was just
     // acquired.
   }
-}
-
-function parentOf({ from }: SpanOptions): ReturnType<typeof context.active> {
-  const active = context.active();
-  return from ? propagation.extract(active, from, GETTER) : active;
-}
-
-function apiOptions({ kind, attributes = {} }: SpanOptions): {
-  readonly kind: SpanKind;
-  readonly attributes: Record<string, AttributeValue>;
-} {
-  return { kind: kind === 'server' ? SpanKind.SERVER : SpanKind.INTERNAL, attributes };
 }
 
 class ApiSpanAdapter implements Span {

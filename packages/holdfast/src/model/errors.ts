@@ -70,8 +70,6 @@ export const ERROR_CODES = {
     "The lock you hold isn't the one that protects this resource. Check the lock's name and namespace.",
   'backend-mismatch':
     "The fencing token comes from a different lock backend than the tokens this resource has seen, so they can't be compared. Make sure that all processes use the same backend.",
-  'token-unsigned':
-    'The guard requires a signed token, and yours is unsigned, expired, or invalid. Get one from `grant.signedToken()`.',
   'invalid-proof':
     "A signature, certificate, or log proof failed verification. Don't trust the data, and check that you've configured the right public keys.",
   internal:
@@ -115,21 +113,7 @@ export interface ErrorDetails {
   readonly isStopped?: boolean;
   /** For `store-in-use`, the process that has the store open. */
   readonly owner?: string;
-  /** For `token-unsigned`, why the signed token was rejected. @beta */
-  readonly signedToken?: SignedTokenFault;
 }
-
-/** @beta */
-export type SignedTokenFault =
-  | 'missing'
-  | 'malformed'
-  | 'unknown-key'
-  | 'forged'
-  | 'other-resource'
-  | 'other-tenant'
-  | 'other-token'
-  | 'expired'
-  | 'from-the-future';
 
 export type LossReason =
   | 'revoked'

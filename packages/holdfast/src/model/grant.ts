@@ -3,7 +3,6 @@
  * fencing token. It may arrive as a string from another process.
  */
 import { HoldfastError } from './errors.ts';
-import type { SignedToken } from './signed-token.ts';
 import { parseToken, type Token } from './token.ts';
 
 export type GrantKind =
@@ -76,8 +75,8 @@ export interface GrantData {
   readonly held?: boolean | undefined;
 }
 
-/** A grant that this process holds. */
-interface HeldGrant extends GrantData {
+/** A grant that this process holds, or the data from a grant that another process holds. */
+export interface GrantLike extends GrantData {
   readonly ensureHeld?: () => void;
 }
 
@@ -91,19 +90,16 @@ export interface Fenceable {
    * token. This doesn't use up a single-use token. Throws `stale-token` if the guard has seen a
    * newer holder, or `token-too-old` if the token is too old to check.
    */
-  fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
+  fence(grant: GrantLike, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
 
-export type GrantLike = HeldGrant | SignedToken;
-
-/** The result of `validateGrant`. `locks` and `token` are `undefined` if only the signed token contains them. */
+/** The result of `validateGrant`. */
 export interface ValidatedGrant
-  extends Omit<HeldGrant, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld'> {
+  extends Omit<GrantLike, 'lock' | 'token' | 'kind' | 'held' | 'ensureHeld'> {
   readonly ensureHeld?: (() => void) | undefined;
-  readonly locks: readonly string[] | undefined;
-  readonly token: Token | undefined;
+  readonly locks: readonly string[];
+  readonly token: Token;
   readonly kind: string;
-  readonly signed?: string | undefined;
 }
 
 /**
@@ -141,18 +137,10 @@ export function validateGrant(
   more: Pick<GrantData, 'holder'> = {},
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
-  const {
-    signed,
-    resource,
-    lock = resource,
-    kind,
-    slot,
-  } = grant as HeldGrant & Partial<SignedToken>;
-  const { token, backendId, mode, sessionId, namespace, isPermanent } = grant as HeldGrant;
+  const { lock, kind, slot, token, backendId, mode, sessionId, namespace, isPermanent } = grant;
   // A live grant has its own `ensureHeld`. A parsed grant only tells us whether it was held when it
   // was serialized.
-  const { ensureHeld = (grant as HeldGrant).held === false ? throwEnded : undefined } =
-    grant as HeldGrant;
+  const { ensureHeld = grant.held === false ? throwEnded : undefined } = grant;
   const { holder = grant.holder } = more;
   const locks = typeof lock === 'string' ? [lock] : lock;
   const isText = (value: unknown): boolean => value === undefined || typeof value === 'string';
@@ -161,7 +149,7 @@ export function validateGrant(
     locks.length > 0 &&
     // Lone surrogates are rejected because the backend could see two different names as equal.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
-    [holder, backendId, kind, signed, sessionId, namespace].every(isText) &&
+    [holder, backendId, kind, sessionId, namespace].every(isText) &&
     locks.every((name) => name.startsWith(namespace ?? '')) &&
     (backendId?.length ?? 0) <= BACKEND_ID_LENGTH_MAX &&
     (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
@@ -173,7 +161,6 @@ export function validateGrant(
   return {
     locks,
     token: parseToken(token),
-    signed,
     kind: exclusiveKind(kind),
     slot,
     sessionId: sessionId || undefined,

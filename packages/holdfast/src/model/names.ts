@@ -3,7 +3,9 @@
  * `.holdfast/`.
  */
 import { invalidArgument } from './errors.ts';
-import { NAME_LENGTH_MAX } from './signed-token.ts';
+
+/** The maximum length of a resource name, or of a lock name including its namespace. */
+export const NAME_LENGTH_MAX = 512;
 
 const RESERVED = '.holdfast/';
 

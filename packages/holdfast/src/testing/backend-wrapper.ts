@@ -6,7 +6,6 @@ import type {
   Backend,
   Batch,
   EpochRequest,
-  Hold,
   LockRequest,
   Notice,
   OpenedSession,
@@ -35,7 +34,6 @@ export interface Requests {
   readonly followRecords: string;
   readonly status: undefined;
   readonly beginEpoch: EpochRequest;
-  readonly signToken: Hold;
 }
 
 /** @beta */
@@ -50,20 +48,10 @@ export type Send<T> = (signal?: AbortSignal) => Promise<T>;
 export type OpenStream<T> = (signal: AbortSignal) => AsyncIterable<T>;
 
 export class BackendWrapper implements Backend {
-  /** Only present if the wrapped backend can sign tokens. */
-  declare signToken?: NonNullable<Backend['signToken']>;
   protected readonly inner: Backend;
 
   constructor(inner: Backend) {
     this.inner = inner;
-    if (inner.signToken) {
-      this.signToken = (session, request, signal) =>
-        this.call(
-          { method: 'signToken', request },
-          (limit) => inner.signToken!(session, request, limit),
-          signal,
-        );
-    }
   }
 
   get properties(): Properties {

@@ -108,7 +108,7 @@ function chooseBackend(situation: Situation): [Backend, why: string] {
   if (!needsMajority(situation)) {
     return [
       'postgres',
-      "One server is enough if you don't need to survive crashes or partitions. If you don't have PostgreSQL, run `holdfast server run`.",
+      "One server is enough if you don't need to survive crashes or partitions. If you don't have PostgreSQL, a single etcd member works too.",
     ];
   }
   const place =

@@ -63,7 +63,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: [
       `${SOURCES}/guard/attempts.test.ts`,
       `${SOURCES}/guard/fence.test.ts`,
-      ...['grants', 'marks', 'resource', 'gate', 'file', 'signed-tokens'].map(
+      ...['grants', 'marks', 'resource', 'gate', 'file'].map(
         (folder) => `${SOURCES}/guard/${folder}/*`,
       ),
       `${SOURCES}/database/**`,

@@ -29,7 +29,7 @@ export function readCounters(table: TableReader): Counters | undefined {
   return read(table, 'C');
 }
 
-/** Yields every row except the token signer's private key. */
+/** Yields every row except the private key of a witness or a certified log. */
 export function* readBackupRows(table: TableReader): Generator<BackupEntry> {
   const secret = utf8(`R${SIGNER_KEY}`);
   for (const entry of readEntries(table, EMPTY)) if (!equalBytes(entry.key, secret)) yield entry;

@@ -5,11 +5,9 @@
 import { LIMITS } from '../../backend/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';
-import type { SignedToken } from '../../model/signed-token.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
-import type { SignedTokenOptions } from '../signed-tokens.ts';
 import { Lockable } from './lockable.ts';
 
 /** The grant for several locks that were acquired together. */
@@ -26,18 +24,6 @@ export class MultiGrant extends Grant {
   /** The names of the locks as guards see them, including the namespace. */
   override get lock(): readonly string[] {
     return this.lockRequest.names;
-  }
-
-  /**
-   * Like `signedToken`, but returns one for each lock name. A guard only accepts the token that was
-   * signed for its own resource.
-   * @beta
-   */
-  async signedTokens(options?: SignedTokenOptions): Promise<ReadonlyMap<string, SignedToken>> {
-    const entries = [...this.tokens.keys()].map(
-      async (name, at) => [name, await this.signedAt(at, options)] as const,
-    );
-    return new Map(await Promise.all(entries));
   }
 }
 

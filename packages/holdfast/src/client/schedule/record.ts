@@ -49,7 +49,7 @@ export function parseRecord({ key, value }: StoredRecord): ScheduleRecord {
 }
 
 /**
- * Checks every field that the console shows, because on a shared server, any user could have
+ * Checks every field that the console shows, because on a shared backend, any user could have
  * written the record.
  */
 function isWellFormed({ lastRun, ...record }: Partial<ScheduleRecord>): boolean {

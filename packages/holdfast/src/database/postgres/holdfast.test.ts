@@ -7,7 +7,6 @@ import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { installSql } from '../../../../../test/support/guard-schema.ts';
-import { lateKeys } from '../../../../../test/support/late-keys.ts';
 import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import {
@@ -17,11 +16,6 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../../../test/support/servers/postgres.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
@@ -832,25 +826,6 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
         await admit(tx, held('r', 10));
       });
     }
-  });
-
-  it('admits only signed tokens if they are required', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const open = (): Promise<Holdfast<pg.PoolClient>> =>
-      createHoldfast(pool, { signedTokens: { keys: lateKeys(keys).keys, required: true } });
-    const strict = await open();
-    await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
-      code: 'token-unsigned',
-    });
-    const lockRequests = {
-      tenant: '',
-      resource: 'r',
-      holder: 'h',
-      expiresAtMs: Date.now() + 60_000,
-    };
-    const signedToken = signToken(keys, { ...lockRequests, token: 7 });
-    await strict.withFence(signedToken, () => {}, { lock: 'r' });
-    expect(await markOf(pool, 'r')).toBe(7);
   });
 
   it('can be installed by several processes at the same time, whatever another role locks', async () => {

@@ -5,7 +5,6 @@
 import { toHex } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { tokenInSignedToken } from '../../model/signed-token.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { parsePresented, presentedFromText } from '../grants/presented-grant.ts';
 import { MarkTable } from '../marks/mark-table.ts';
@@ -20,7 +19,7 @@ import {
 /** @beta */
 export interface RetryPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
   /**
-   * Called when an agent rejects the stored grant, for example because its signed token expired.
+   * Called when an agent rejects the stored grant, for example because its token is too old to check.
    * Acquire the page's lock, and return the new grant as a string. `page` is the `{name}` part of
    * the lock's name.
    */
@@ -79,7 +78,7 @@ export class PurgeOutbox {
    * Stores a purge and sends it to every region. Pass the grant as `String(grant)`. Resolves with
    * the caches that haven't confirmed the purge.
    *
-   * Can throw `invalid-argument`, `invalid-token`, `token-unsigned`, or `storage-failed`.
+   * Can throw `invalid-argument`, `invalid-token`, or `storage-failed`.
    */
   async purge(
     grant: string,
@@ -157,10 +156,9 @@ function isGrantRejected({ error }: UnconfirmedCache): boolean {
   return error.code !== 'unavailable' && error.code !== 'stale-token';
 }
 
-/** Throws `invalid-token` or `token-unsigned` if the grant is malformed. */
+/** Throws `invalid-token` if the grant is malformed. */
 function readToken(grant: string): Token {
-  const { token, signed } = parsePresented(presentedFromText(grant, { lock: '-' }));
-  return token ?? tokenInSignedToken(signed!);
+  return parsePresented(presentedFromText(grant, { lock: '-' })).token;
 }
 
 function keyOf({ grant, target, floor }: Purge): string {

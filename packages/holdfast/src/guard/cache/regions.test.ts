@@ -5,13 +5,7 @@ import { join } from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { inBackground, ManualClock } from '../../base/clock.ts';
-import type { SignedTokenRule } from '../grants/guard-options.ts';
 import { MarkTable } from '../marks/mark-table.ts';
 import { CacheAgent, type CacheTarget } from './agent.ts';
 import { openPurgeOutbox, PurgeOutbox } from './outbox.ts';
@@ -19,17 +13,18 @@ import { type CacheRegion, purgeRegions } from './regions.ts';
 
 const GRANT = JSON.stringify({ lock: 'page', token: '7' });
 
+const grantWith = (token: number): string => JSON.stringify({ lock: 'page', token });
+/** Every agent rejects this grant, because its lock was lost before it was serialized. */
+const expiredGrant = (token: number): string =>
+  JSON.stringify({ lock: 'page', token, held: false });
+
 const closing: (() => unknown)[] = [];
 afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
 /** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
-async function startRegion(
-  name: string,
-  broken: readonly number[],
-  signedTokens?: SignedTokenRule,
-) {
+async function startRegion(name: string, broken: readonly number[]) {
   const origin = await listening(
     createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
     closing,
@@ -45,7 +40,6 @@ async function startRegion(
     origin,
     caches,
     purgeTimeout: 1,
-    signedTokens,
   });
   const control = createServer((request, response) => void agent.control(request, response));
   const url = await listening(control, closing);
@@ -241,24 +235,17 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   expect(await connected.retry()).toEqual([]);
 });
 
-it('an outbox keeps a purge after its signed token has expired, until a later holder repeats it', async () => {
-  const keys = signerKeySet([generateSigningKey('k')]);
-  const { agent, region } = await startRegion('east', [0], { keys, required: true });
-  const sign = (token: number, lifeMs: number): string => {
-    const expiresAtMs = Date.now() + lifeMs;
-    return signToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
-  };
+it('an outbox keeps a purge whose grant was rejected, until a later holder repeats it', async () => {
+  const { agent, region } = await startRegion('east', [0]);
   const outbox = outboxes()([region]);
-  const refused = [
-    { error: { message: expect.stringContaining('The signed token was rejected') } },
-  ];
-  expect(await outbox.purge(sign(7, -1), '/page')).toMatchObject(refused);
+  const refused = [{ error: { message: expect.stringContaining('no longer held') } }];
+  expect(await outbox.purge(expiredGrant(7), '/page')).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);
   expect(await outbox.retry()).toMatchObject(refused);
   const renewed: string[] = [];
   const renew = async (path: string): Promise<string> => {
     renewed.push(path);
-    return sign(9, 60_000);
+    return grantWith(9);
   };
   expect(await outbox.retry({ renew })).toEqual([]);
   // The origin has no content of the later holder, so the floor must not rise to its token.
@@ -268,18 +255,11 @@ it('an outbox keeps a purge after its signed token has expired, until a later ho
 });
 
 it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
-  const [first, second] = [generateSigningKey('first'), generateSigningKey('second')];
-  const sign = (key: typeof first, token: number): string => {
-    const expiresAtMs = Date.now() + 60_000;
-    const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
-    return signToken(signerKeySet([key]), grant);
-  };
-  const keys = signerKeySet([first, second]);
-  const east = await startRegion('east', [0], { keys: signerKeySet([second]), required: true });
-  const west = await startRegion('west', [Infinity], { keys, required: true });
+  const east = await startRegion('east', [0]);
+  const west = await startRegion('west', [Infinity]);
   const open = outboxes();
-  const options = { waitTimeout: 300, renew: async () => sign(second, 9) };
-  await open([east.region, west.region]).purge(sign(first, 5), '/page', { waitTimeout: 300 });
+  const options = { waitTimeout: 300, renew: async () => grantWith(9) };
+  await open([east.region, west.region]).purge(expiredGrant(5), '/page', { waitTimeout: 300 });
   await open([east.region, west.region]).retry(options);
   for (let i = 0; i < 2; i++) {
     const unconfirmed = await open([west.region]).retry(options);

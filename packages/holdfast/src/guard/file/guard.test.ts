@@ -18,11 +18,6 @@ import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { markOf } from '../../../../../test/support/marks.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
@@ -702,22 +697,6 @@ describe('a fenced directory', () => {
     const write = directory.withFence(held(1), (dir) => dir.write('f', 'x'));
     await expect(write).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     expect(await files()).toEqual([]);
-  });
-
-  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const signedTokens = { keys, required: true };
-    await using directory = await guardFiles(root, { signedTokens, lock: 'disk' });
-    await expect(
-      directory.withFence(held(2 ** 52), (dir) => dir.write('f', 'x')),
-    ).rejects.toMatchObject({
-      code: 'token-unsigned',
-    });
-    const claims = { tenant: '', resource: 'disk', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await directory.withFence(signToken(keys, { ...claims, token: 3 }), (dir) =>
-      dir.write('f', 'signed'),
-    );
-    expect(await content('f')).toBe('signed');
   });
 });
 

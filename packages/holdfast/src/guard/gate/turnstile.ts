@@ -103,7 +103,7 @@ export class Turnstile {
   /**
    * Checks the grant and waits for older operations. Throws `conflict` if one keeps running even
    * after it's aborted. In that case, the new operation hasn't started and is safe to retry. Can
-   * also throw `stale-token`, `invalid-token`, or `token-unsigned`.
+   * also throw `stale-token`, `invalid-token`, or `wrong-lock`.
    */
   enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Acceptance> {
     return this.#enter(() => this.verifier.verify(presented, { resource: name }), use);

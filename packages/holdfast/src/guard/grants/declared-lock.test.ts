@@ -11,7 +11,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
 import { guardFiles } from '../file/index.ts';
-import { guardHttp, HttpGuard } from '../http/guard.ts';
+import { HttpGuard } from '../http/guard.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 import { guardStream } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
@@ -149,9 +149,4 @@ it('a guard of another process is refused, too, if it declares another lock', as
     code: 'wrong-lock',
     message: expect.stringContaining('the lock "theirs"'),
   });
-});
-
-it.each([undefined, Promise.resolve()])('a guard refuses %s as the signing keys', (keys) => {
-  const options = { signedTokens: { keys, required: true } } as never;
-  return expect(guardHttp(root, options)).rejects.toThrow('await fetchSigningKeys');
 });

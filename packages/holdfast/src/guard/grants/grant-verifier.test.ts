@@ -1,72 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
-import { ManualClock } from '../../base/clock.ts';
-import type { SignedTokenClaims } from '../../model/signed-token.ts';
 import { GrantVerifier } from './grant-verifier.ts';
 import { presentedFromText } from './presented-grant.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
-
-const keys = signerKeySet([generateSigningKey('2026-11')]);
-const claims: SignedTokenClaims = {
-  token: 34,
-  tenant: 'shop',
-  resource: 'orders/42',
-  holder: 'worker-2',
-  expiresAtMs: 10_000,
-};
-
-describe('a verifier that requires signed tokens', () => {
-  const clock = new ManualClock({ wallMs: 5_000 });
-  const refused: string[] = [];
-  const verifier = new GrantVerifier('test', {
-    clock,
-    signedTokens: { keys, required: true, tenant: 'shop' },
-    onReject: ({ error }) => refused.push(error.code),
-  });
-
-  it('refuses an invented token of 2^52, and still admits real ones', async () => {
-    await expect(verifier.verify(held(2 ** 52), { resource: 'orders/42' })).rejects.toThrow(
-      'only accepts signed tokens',
-    );
-    await expect(
-      verifier.verify(
-        { lock: 'r', token: 2 ** 52, signed: signToken(keys, claims) },
-        { resource: 'orders/42' },
-      ),
-    ).rejects.toThrow('it is for token 34');
-    expect(
-      (await verifier.verify(signToken(keys, claims), { resource: 'orders/42' }))[0],
-    ).toMatchObject({
-      token: 34,
-      holder: 'worker-2',
-    });
-    expect(refused).toEqual(['token-unsigned', 'token-unsigned']);
-  });
-
-  it('takes the lock from the signed token, not from the grant beside it', async () => {
-    const signed = signToken(keys, claims);
-    const permit = { lock: 'orders/42', token: 34, signed, kind: 'semaphore', slot: 9 };
-    // Another permit would have another mark, behind which a stale holder could hide.
-    const [verified] = await verifier.verify(permit, { resource: 'orders/42' });
-    expect(verified).toMatchObject({ resource: 'orders/42' });
-    const odd = JSON.stringify({ grant: signed, holder: 7 });
-    expect((await verifier.verify(odd, { resource: 'orders/42' }))[0]).toMatchObject({
-      holder: 'worker-2',
-    });
-  });
-
-  it('fetches the signed token of a grant that this process holds', async () => {
-    const signedToken = async () => ({ signed: signToken(keys, claims) });
-    const live = { lock: 'orders/42', token: 34, ensureHeld() {}, signedToken };
-    const [verified] = await verifier.verify(live, { resource: 'orders/42' });
-    expect(verified).toMatchObject({ isSignedToken: true });
-  });
-});
 
 describe('a verifier', () => {
   it('reads the text of a tick', async () => {
@@ -145,8 +81,7 @@ describe('a verifier', () => {
   });
 
   it('reads the options in the text that a client has sent', async () => {
-    const clock = new ManualClock({ wallMs: 5_000 });
-    const verifier = new GrantVerifier('test', { clock, signedTokens: { keys, tenant: 'shop' } });
+    const verifier = new GrantVerifier('test', {});
     const needed = { lock: 'orders/42', kind: 'lock' } as const;
     const verify = (sent: object, header?: string) =>
       verifier
@@ -155,7 +90,7 @@ describe('a verifier', () => {
         })
         .then(([verified]) => verified);
     const grant = { lock: 'orders/42', token: '34', holder: 'pc' };
-    for (const form of [grant, JSON.stringify(grant), signToken(keys, claims)]) {
+    for (const form of [grant, JSON.stringify(grant)]) {
       expect(await verify({ grant: form })).toMatchObject({ token: 34 });
     }
     expect(await verify({ grant, holder: 'desk' }, 'laptop')).toMatchObject({
@@ -165,7 +100,7 @@ describe('a verifier', () => {
     await expect(verify({ grant, holder: null })).rejects.toMatchObject({ code: 'invalid-token' });
   });
 
-  it('refuses values that are not grants, and signed tokens that it has no keys for', async () => {
+  it("rejects values that aren't grants", async () => {
     const verifier = new GrantVerifier('test', {});
     for (const near of ['0', '-1', '034', '1e3', ' 1', '9007199254740992', '']) {
       await expect(verifier.verify({ lock: 'r', token: near }, { resource: 'r' })).rejects.toThrow(
@@ -183,6 +118,7 @@ describe('a verifier', () => {
       { holder: 7 },
       { kind: 'semaphore' },
       { lock: ['r', 'a\ud800'] },
+      { grant: { grant: { grant: 'r' } } },
     ];
     for (const more of odd) {
       const shown = { lock: 'r', token: 1, ...more } as never;
@@ -194,9 +130,6 @@ describe('a verifier', () => {
       const bare = verifier.verify(number as never, { resource: 'r' });
       await expect(bare).rejects.toThrow("needs the lock's name");
     }
-    await expect(
-      verifier.verify(signToken(keys, claims), { resource: 'orders/42' }),
-    ).rejects.toThrow('no keys');
     await expect(verifier.verify(held(1), { resource: '' })).rejects.toThrow(
       'A resource name must have 1 to',
     );

@@ -1,17 +1,14 @@
 /**
  * Verifies a grant before a guard compares its token with the high-water mark: that it's for the
- * right lock, that its signature or certificate is valid, and that it's still held. Also reports
+ * right lock, that its certificate is valid if it needs one, and that it's still held. Also reports
  * the guard's decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Span } from '../../base/tracer.ts';
-import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/signed-token.ts';
-import type { Token } from '../../model/token.ts';
+import { NAME_LENGTH_MAX } from '../../model/names.ts';
 import { type Mark, rejectionBy } from '../marks/mark.ts';
-import { verifySignedToken } from '../signed-tokens/signed-token.ts';
 import { parseCertified } from './certified-grant.ts';
 import type { DeclaredLock } from './declared-lock.ts';
 import {
@@ -66,18 +63,6 @@ export type VerifyOptions = ResourceMarkOptions | LockMarkOptions;
 /** A grant has at least one lock, so the list is never empty. */
 export type VerifiedGrants = readonly [LockGrant, ...LockGrant[]];
 
-/** A grant's fields. If a signed token was verified, they come from that token. */
-interface GrantContent {
-  readonly locks: readonly string[];
-  readonly kind: string;
-  readonly slot: number | undefined;
-  readonly token: Token;
-  readonly holder: string | undefined;
-  readonly backendId?: string | undefined;
-  readonly session?: string | undefined;
-  readonly isSignedToken?: boolean;
-}
-
 /** The lock that a presented grant must be for. */
 interface Expectation {
   /** The resource to name when reporting a rejection. Defaults to the grant's lock. */
@@ -114,8 +99,7 @@ export class GrantVerifier {
    * Verifies a grant, and returns one result for each mark that the guard must check. That's the
    * mark for `resource` if you pass one, and otherwise the mark for each of the grant's locks.
    *
-   * Can throw `invalid-token`, `wrong-lock`, `token-unsigned`, `invalid-argument`, or `lock-lost`.
-   * Throws `unavailable` if a signed token's key can't be fetched.
+   * Can throw `invalid-token`, `wrong-lock`, `invalid-proof`, `invalid-argument`, or `lock-lost`.
    */
   verify(presented: PresentedGrant, options: VerifyOptions = {}): Promise<VerifiedGrants> {
     // Test for the key, so that an accidentally undefined `resource` is rejected instead of
@@ -270,36 +254,31 @@ export class GrantVerifier {
       const { ensureHeld, mode, live, certifiedBy, useNumber } = parsed;
       ensureHeld?.();
       if (expected.mustBeLive && !live) throw lockNotNamed();
-      const content = await this.#checkSignedToken(parsed, expected.lock);
-      this.#checkLock(content, expected);
-      const { locks, kind, slot, token, session, backendId, isSignedToken = false } = content;
-      const holder = shorten(content.holder);
-      const isReader = mode === 'read';
+      this.#checkLock(parsed, expected);
+      const { locks, kind, slot } = parsed;
       const grant = {
-        token,
-        session,
-        holder,
-        isSignedToken,
-        backendId,
-        // The signature doesn't cover the namespace, so a received one can't be trusted.
-        namespace: isSignedToken && !live ? undefined : parsed.namespace,
+        token: parsed.token,
+        session: parsed.sessionId,
+        holder: shorten(parsed.holder),
+        backendId: parsed.backendId,
+        namespace: parsed.namespace,
         isPermanent: parsed.isPermanent,
         certifiedBy,
         useNumber,
-        isReader,
+        isReader: mode === 'read',
         ensureHeld,
         onEnd: live?.onEnd?.bind(live),
       };
       return { locks, kind, slot, grant };
     } catch (error) {
-      const resource = expected.resource ?? expected.lock ?? shorten(parsed?.locks?.[0]) ?? 'grant';
+      const resource = expected.resource ?? expected.lock ?? shorten(parsed?.locks[0]) ?? 'grant';
       const rejected = { resource, token: parsed?.token, holder: shorten(parsed?.holder) };
       this.reportError(rejected, error);
       throw error;
     }
   }
 
-  #checkLock({ locks, kind }: GrantContent, { lock, pattern }: Expectation): void {
+  #checkLock({ locks, kind }: ParsedGrant, { lock, pattern }: Expectation): void {
     const name = lock ?? pattern;
     const { kind: neededKind = name === undefined ? kind : 'lock' } = this.#options;
     if (pattern !== undefined && !locks.some((each) => matchesLock(pattern, each))) {
@@ -307,46 +286,6 @@ export class GrantVerifier {
     }
     if (kind === neededKind && (lock === undefined || locks.includes(lock))) return;
     throw wrongLock({ kind: neededKind, lock: name }, kind, locks);
-  }
-
-  async #checkSignedToken(parsed: ParsedGrant, lock: string | undefined): Promise<GrantContent> {
-    const { locks, token, holder, kind, slot, backendId, sessionId, live } = parsed;
-    const rule = this.#options.signedTokens;
-    const signed =
-      parsed.signed ?? (rule?.required ? (await live?.signedToken?.())?.signed : undefined);
-    if (signed === undefined && rule?.required) {
-      const text =
-        'This guard only accepts signed tokens. Send the result of `await grant.signedToken()`.';
-      throw new HoldfastError('token-unsigned', text, { signedToken: 'missing' });
-    }
-    if (signed === undefined || !rule) {
-      // A guard without keys can use a plain token that accompanies a signed one, but it never
-      // reads the token out of a signed token that it can't verify.
-      if (locks && token !== undefined)
-        return { locks, kind, slot, token, holder, backendId, session: sessionId };
-      throw new HoldfastError(
-        'token-unsigned',
-        'This guard has no keys to verify a signed token. Set its `signedTokens.keys` option.',
-        {
-          signedToken: 'unknown-key',
-        },
-      );
-    }
-    await rule.keys.ready?.(signed);
-    const { tenant = '', skew = 0 } = rule;
-    const skewMs = parseDuration(skew, 'signedTokens.skew');
-    const expected = { resource: lock, tenant, token, skewMs, lifeMsMax: ACCEPTED_LIFE_MS_MAX };
-    const claims = verifySignedToken(rule.keys, signed, expected, this.clock.wall());
-    // The session isn't signed either, so trust it only if this process holds the grant.
-    const session = live && sessionId;
-    return {
-      ...claims,
-      session,
-      locks: [claims.resource],
-      kind: 'lock',
-      slot: undefined,
-      isSignedToken: true,
-    };
   }
 }
 

@@ -10,8 +10,6 @@ import { guardHttp } from '../http/guard.ts';
 import { guardProxy } from '../http/proxy.ts';
 import { guardObjects } from '../object/guard.ts';
 import { guardRedis } from '../redis/index.ts';
-import { fetchSigningKeys } from '../signed-tokens/fetched-signing-keys.ts';
-import { signingKeySet } from '../signed-tokens/signed-token.ts';
 import { guardStream } from '../stream/guard.ts';
 
 const marks = freshDirectory('marks');
@@ -37,18 +35,13 @@ const rejectionOf = (name: string): object => ({
 });
 
 test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_name, open) => {
-  const rule = { keys: signingKeySet([]), require: true };
   await expect((async () => open({ lok: 'a' }))()).rejects.toMatchObject(rejectionOf('lok'));
-  await expect((async () => open({ signedTokens: rule }))()).rejects.toMatchObject(
-    rejectionOf('require'),
-  );
 });
 
 test.each<[string, string, () => unknown]>([
   ['a route', 'method', () => proxy({ resource: 'a', method: ['PUT'] })],
   ['an object store', 'time', () => guardObjects({ ...store, time: 1 } as never, { lock: 'a' })],
   ['nginx', 'level', () => nginxCache({ url: 'http://a', directory: 'a', level: '1' } as never)],
-  ['keys', 'secure', () => fetchSigningKeys('http://127.0.0.1:1', { secure: true } as never)],
 ])('%s: an unknown option is refused', async (_name, option, open) => {
   await expect((async () => open())()).rejects.toMatchObject(rejectionOf(option));
 });

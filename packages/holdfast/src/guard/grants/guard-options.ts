@@ -4,13 +4,12 @@ import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import type { LockClient } from '../../client/client.ts';
 import { checkWitnesses, type Witnesses } from '../../model/certification.ts';
-import { type Duration, parseDuration } from '../../model/duration.ts';
+import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import { Pruning } from '../marks/pruning.ts';
-import type { SigningKeySet } from '../signed-tokens/signed-token.ts';
 
 export interface AcceptEvent {
   /** The kind of guard, such as `file`. */
@@ -32,28 +31,6 @@ export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
    * compared.
    */
   readonly mark?: Token | undefined;
-}
-
-/** @beta */
-export interface SignedTokenRule {
-  /**
-   * The public keys to verify with. Use `signingKeySet` for fixed keys, or `fetchSigningKeys` to
-   * get them from the server.
-   */
-  readonly keys: SigningKeySet & { ready?(signedToken: string): Promise<void> };
-  /**
-   * Rejects unsigned grants from other processes. For a grant that this process holds, the guard
-   * fetches the signature itself. If `false`, a signature is verified only when it's present.
-   * @default false
-   */
-  readonly required?: boolean | undefined;
-  /**
-   * The tenant whose signed tokens are accepted. By default, the guard only accepts signed tokens
-   * without a tenant, because any tenant can create a lock with any name.
-   */
-  readonly tenant?: string | undefined;
-  /** The maximum clock skew to allow between the guard and the server. @default 0 */
-  readonly skew?: Duration | undefined;
 }
 
 export interface WitnessOption {
@@ -107,8 +84,6 @@ export interface GuardOptions {
    * `token-too-old`.
    */
   readonly markRetention?: Duration | undefined;
-  /** Verifies signed tokens, to protect against clients that forge a fencing token. @beta */
-  readonly signedTokens?: SignedTokenRule | undefined;
   readonly clock?: Clock | undefined;
   /** Records a span for each check, from receiving the grant to accepting or rejecting it. */
   readonly tracer?: Tracer | undefined;
@@ -121,7 +96,6 @@ const GUARD_OPTIONS: OptionNames<GuardOptions> = {
   onAccept: 'function',
   onReject: 'function',
   markRetention: true,
-  signedTokens: true,
   clock: true,
   tracer: true,
 };
@@ -130,16 +104,10 @@ const KINDS: Readonly<Record<LockKind, true>> = {
   'read-write-lock': true,
   semaphore: true,
 };
-const SIGNED_TOKEN_RULE: OptionNames<SignedTokenRule> = {
-  keys: true,
-  required: 'boolean',
-  tenant: 'string',
-  skew: true,
-};
 
 /**
- * Rejects an unknown `kind` and unknown options, including inside `signedTokens`. `own` lists the
- * options that are specific to this guard.
+ * Rejects an unknown `kind` and unknown options. `own` lists the options that are specific
+ * to this guard.
  */
 export function checkGuardOptions<T extends GuardOptions>(
   options: T,
@@ -147,7 +115,6 @@ export function checkGuardOptions<T extends GuardOptions>(
 ): void {
   checkWitnessOption(options ?? {}, 'witnesses' in own);
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
-  if (options.signedTokens !== undefined) checkSignedTokenRule(options.signedTokens);
   if (options.locks !== undefined && !isLockProvider(options.locks)) {
     throw invalidArgument('The `locks` option must be the result of `await connect(…)`.');
   }
@@ -167,7 +134,7 @@ export function isLockProvider(value: unknown): value is LockProvider {
 }
 
 function checkWitnessOption(
-  { witnesses, signedTokens, kind = 'lock' }: GuardOptions & WitnessOption,
+  { witnesses, kind = 'lock' }: GuardOptions & WitnessOption,
   isSupported: boolean,
 ): void {
   if (witnesses !== undefined && !isSupported) {
@@ -175,20 +142,11 @@ function checkWitnessOption(
       "This guard doesn't support `witnesses`, because it can't verify signed operations. Use `guardFiles`, or put the resource behind `guardHttp`.";
     throw new HoldfastError('unsupported', text);
   }
-  if (checkWitnesses(witnesses) && (signedTokens || kind !== 'lock')) {
+  if (checkWitnesses(witnesses) && kind !== 'lock') {
     throw invalidArgument(
-      'Witnesses only certify plain locks and elections, and they replace signed tokens. Remove the `kind` and `signedTokens` options.',
+      'Witnesses only certify plain locks and elections. Remove the `kind` option.',
     );
   }
-}
-
-function checkSignedTokenRule(rule: SignedTokenRule): void {
-  checkOptions(rule, SIGNED_TOKEN_RULE);
-  parseDuration(rule.skew ?? 0, 'signedTokens.skew');
-  if (rule.keys?.verifiers) return;
-  const text =
-    '`signedTokens.keys` must be the result of `signingKeySet(…)` or `await fetchSigningKeys(…)`.';
-  throw invalidArgument(text);
 }
 
 /**

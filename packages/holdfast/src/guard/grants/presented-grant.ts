@@ -8,13 +8,12 @@ import {
   type ValidatedGrant,
   validateGrant,
 } from '../../model/grant.ts';
-import { isSignedToken, type SignedToken } from '../../model/signed-token.ts';
 import type { VerifiedGrant } from './verified-grant.ts';
 
 /**
- * Anything that a guard accepts as a grant: a grant object, a scheduled run, a signed token,
- * `{ lock, token }`, or the string form of any of these. You can pass an HTTP header value
- * directly, because a missing or duplicated header is rejected.
+ * Anything that a guard accepts as a grant: a grant object, a scheduled run, `{ lock, token }`, or
+ * the string form of any of these. You can pass an HTTP header value directly, because a missing or
+ * duplicated header is rejected.
  */
 export type PresentedGrant =
   | GrantLike
@@ -37,7 +36,6 @@ interface LiveGrant {
   toJSON?(): GrantData;
   ensureHeld(): void;
   onEnd?(listener: () => void): () => void;
-  signedToken?(): Promise<SignedToken>;
 }
 
 export interface ParsedGrant
@@ -56,12 +54,8 @@ export function parsePresented(presented: PresentedGrant): ParsedGrant {
   // Carriers can be nested. A server wraps the string it received, and that string can be a
   // scheduled run with a grant inside.
   const inner = unwrap(outer.grant);
-  const { grant } = unwrap(inner.grant);
+  const grant = unwrap(inner.grant).grant as GrantLike;
   const { holder = inner.holder } = outer;
-  if (typeof grant === 'string') {
-    // Don't trust a signed token's contents until its signature has been verified.
-    return { locks: undefined, token: undefined, kind: 'lock', signed: grant };
-  }
   if (!isLive(grant)) return validateGrant(grant, { holder });
   const data = validateGrant(grant.toJSON?.() ?? grant, { holder });
   return { ...data, ensureHeld: () => grant.ensureHeld(), live: grant };
@@ -77,12 +71,9 @@ function onlyValue(presented: PresentedGrant): unknown {
   throw new HoldfastError('invalid-token', `Expected one grant, but got ${presented.length}.`);
 }
 
-/**
- * Normalizes a value to a `GrantCarrier`, parsing it first if it's a string. Signed tokens stay
- * strings.
- */
+/** Normalizes a value to a `GrantCarrier`, parsing it first if it's a string. */
 function unwrap(value: unknown): GrantCarrier {
-  const parsed = typeof value === 'string' && !isSignedToken(value) ? parseGrant(value) : value;
+  const parsed = typeof value === 'string' ? parseGrant(value) : value;
   const isCarrier = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;
   return (isCarrier ? parsed : { grant: parsed }) as GrantCarrier;
 }

@@ -9,8 +9,6 @@ export interface VerifiedGrant {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** Whether the guard verified the server's signature. Any client can forge an unsigned grant. */
-  readonly isSignedToken?: boolean;
   readonly session?: string | undefined;
   readonly backendId?: string | undefined;
   readonly namespace?: string | undefined;

@@ -16,11 +16,6 @@ import { Hono } from 'hono';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { Turnstile } from '../gate/turnstile.ts';
@@ -352,8 +347,7 @@ describe('withFence', () => {
     const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
     const marks = FileMarks.open(root);
     closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const guard = new HttpGuard(marks, { signedTokens: { keys } });
+    const guard = new HttpGuard(marks, {});
     const run = (token: string, name: string): Promise<string> =>
       guard.withFence({ headers: { 'holdfast-token': token } }, async () => 'done', {
         resource: name,
@@ -365,8 +359,6 @@ describe('withFence', () => {
     await expect(run('1', 'new')).rejects.toMatchObject(refused);
     expect(await marks.mark('new')).toEqual({ token: 0 });
     expect(await run('2', 'known')).toBe('done');
-    const claims = { tenant: '', resource: 'new', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect(await run(signToken(keys, { ...claims, token: 1 }), 'new')).toBe('done');
   });
 
   it('tells no client to repeat work that may have been done', async () => {

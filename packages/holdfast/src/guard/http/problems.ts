@@ -49,7 +49,6 @@ export function withUnknownOutcome(error: unknown): unknown {
 const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]>> = {
   'invalid-argument': [400, "The request can't be guarded"],
   'invalid-token': [400, 'The fencing token is invalid'],
-  'token-unsigned': [403, 'The token has no valid signature for this resource'],
   'wrong-lock': [403, 'The grant is for a different lock'],
   'backend-mismatch': [403, 'The grant is from a different lock backend'],
   'invalid-proof': [403, "The request's signature is missing, invalid, or already used"],

@@ -13,11 +13,6 @@ import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { within } from '../../../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -131,16 +126,6 @@ describe('the reverse proxy', () => {
   it('limits the time for the headers of a request, but not for an upload', () => {
     const server = proxyServer(guardWith(), { upstream: 'http://127.0.0.1:1' });
     expect(server).toMatchObject({ headersTimeout: 60_000, requestTimeout: 0 });
-  });
-
-  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const effects: string[] = [];
-    const url = await start(guardWith({ signedTokens: { keys, required: true } }), effects);
-    expect((await post(url, String(2 ** 52), 'invented')).status).toBe(403);
-    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    expect((await post(url, signToken(keys, { ...claims, token: 3 }), 'real')).status).toBe(200);
-    expect(effects).toEqual(['real']);
   });
 });
 

@@ -6,11 +6,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';
@@ -171,18 +166,6 @@ describe.each<[string, typeof inHandler]>([
       code: 'token-too-old',
     });
     expect(await service.withFence(held(7), read)).toBe('A');
-  });
-
-  it('gets a signed token from a holder that sets `sendSignedTokens`', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const url = await start(storage(), { signedTokens: { keys, required: true } });
-    const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    const signed = signToken(keys, { ...claims, token: 3 });
-    const grant = { ...held(3), ensureHeld: () => {}, signedToken: async () => ({ signed }) };
-    const plain = await guardedService(url);
-    await expect(plain.withFence(grant, read)).rejects.toMatchObject({ code: 'token-unsigned' });
-    await (await guardedService(url, { sendSignedTokens: true })).withFence(grant, write('A'));
-    expect(await plain.withFence(signed, read)).toBe('A');
   });
 });
 

@@ -13,7 +13,6 @@ import {
 } from '../../model/errors.ts';
 import { formatGrant } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
-import { tokenInSignedToken } from '../../model/signed-token.ts';
 import { certificationOf } from '../grants/certified-grant.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { GuardOptions, WitnessOption } from '../grants/guard-options.ts';
@@ -28,8 +27,6 @@ import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 export interface GuardedServiceOptions
   extends Pick<GuardOptions, 'locks' | 'onReject'>,
     WitnessOption {
-  /** Sends a signed token, for a guard that requires one. @default false */
-  readonly sendSignedTokens?: boolean | undefined;
   /**
    * Replaces the global `fetch`, for example to add authentication. It must forward `init`. With
    * `witnesses`, it runs after the request is signed, so put credentials in each request's headers
@@ -56,7 +53,6 @@ export async function guardedService(
   checkOptions(options, {
     locks: true,
     onReject: 'function',
-    sendSignedTokens: 'boolean',
     fetch: 'function',
     witnesses: true,
   });
@@ -65,7 +61,7 @@ export async function guardedService(
   }
   const verifier = new GrantVerifier('service', options);
   const service = { ...options, verifier, url: new URL(url) };
-  if (checkWitnesses(options.witnesses)) checkSignedService(service);
+  if (checkWitnesses(options.witnesses)) ensureSecure(service.url);
   const closing = new AbortController();
   const withFence: Guard<typeof fetch>['withFence'] = async (presented, callback, more = {}) => {
     checkOptions(more, { lock: 'string', waitTimeout: true, signal: true });
@@ -97,11 +93,7 @@ export async function guardedService(
   };
 }
 
-function checkSignedService({ url, sendSignedTokens }: Service): void {
-  if (sendSignedTokens)
-    throw invalidArgument(
-      "Grants that are certified by witnesses don't need signed tokens. Remove `sendSignedTokens`.",
-    );
+function ensureSecure(url: URL): void {
   if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
   throw invalidArgument(
     `Use HTTPS with witnesses. Otherwise, an attacker on the network could forge responses from ${url.origin}.`,
@@ -169,9 +161,9 @@ class Requests {
       );
     }
     this.ensureOpen();
-    const { locks, holder, signed, token = tokenInSignedToken(signed!) } = this.#grant;
+    const { locks, holder, token } = this.#grant;
     const fail = (error: unknown): never => {
-      throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
+      throw verifier.reportError({ resource: locks[0]!, token, holder }, error);
     };
     const outgoing = await this.#addGrant(request, signal).catch(fail);
     // A cached response wouldn't be fenced, and a redirect could leak the grant to another service.
@@ -193,28 +185,18 @@ class Requests {
   }
 
   async #addGrant(request: Request, signal: AbortSignal): Promise<Request> {
-    const { witnesses, sendSignedTokens = false } = this.#service;
-    if (!witnesses) {
-      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sendSignedTokens));
+    this.#grant.ensureHeld?.();
+    if (!this.#service.witnesses) {
+      const { locks: lock, live, ensureHeld, ...data } = this.#grant;
+      request.headers.set(TOKEN_HEADER, formatGrant({ lock, ...data }));
       return request;
     }
-    this.#grant.ensureHeld?.();
     return await abortable(signRequest(request, certificationOf(this.#grant)), signal).catch(
       (error) => {
         throw signal.aborted ? abortError(signal, 'rejected') : error;
       },
     );
   }
-}
-
-/**
- * Returns the token header's value. Can throw `lock-lost`, or any error from `Grant.signedToken`.
- */
-async function headerOf(grant: ParsedGrant, isSignedToken: boolean): Promise<string> {
-  const { locks: lock, live, ensureHeld, signed, ...data } = grant;
-  ensureHeld?.();
-  if (isSignedToken && live?.signedToken) return (await live.signedToken()).signed;
-  return signed ?? formatGrant({ lock, ...data });
 }
 
 const REDIRECTS = [301, 302, 303, 307, 308];

@@ -4,7 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { lockOf } from '../grants/guard-options.ts';
 import { type PresentedGrant, presentedFromText } from '../grants/presented-grant.ts';
 
-/** Contains a grant in string form, a signed token, or a bare fencing token. */
+/** Contains a grant in string form, a certificate, or a bare fencing token. */
 export const TOKEN_HEADER = 'holdfast-token';
 export const HOLDER_HEADER = 'holdfast-holder';
 /** A response header with the token that the guard fenced with before the request was handled. */

@@ -61,7 +61,7 @@ describe('stored marks', () => {
     vi.spyOn(table, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
     await expect(raise(grant(2, 'new'))).rejects.toMatchObject({ code: 'resource-exhausted' });
     expect((await raise(grant(2))).accepted).toBe(true);
-    expect((await raise({ ...grant(2, 'new'), isSignedToken: true })).accepted).toBe(true);
+    expect((await raise({ ...grant(2, 'new'), ensureHeld() {} })).accepted).toBe(true);
     await marks.close();
   });
 

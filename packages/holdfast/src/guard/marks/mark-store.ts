@@ -144,8 +144,8 @@ export function markIn(table: TableReader, name: string): Mark {
 }
 
 /**
- * Once the marks reach this total size, an unsigned grant from another process can't add a new one.
- * Otherwise, a client could fill the disk and memory with made-up names.
+ * Once the marks reach this total size, an uncertified grant from another process can't add a new
+ * one. Otherwise, a client could fill the disk and memory with made-up names.
  */
 const NEW_NAMES_BYTES_MAX = 2 ** 28;
 
@@ -239,9 +239,9 @@ export class FileMarks implements MarkStore {
 
   /** Throws `resource-exhausted` if an untrusted grant would add a new mark. */
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
-    const { resource, isSignedToken, ensureHeld } = grant;
-    if (isSignedToken || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `The high-water marks in ${this.directory} are too large to add ${JSON.stringify(resource)}, because a client could be making up names. Use signed tokens (see docs/guides/signed-tokens.md), or start a new marks directory with \`markRetention\`.`;
+    const { resource, ensureHeld } = grant;
+    if (ensureHeld || table.get(MARK + resource) !== undefined) return;
+    const text = `The high-water marks in ${this.directory} are too large to add ${JSON.stringify(resource)}, because a client could be making up names. Use witnesses (see docs/guides/witnesses.md), or start a new marks directory with \`markRetention\`.`;
     rejectGrant(grant, new HoldfastError('resource-exhausted', text));
   }
 

@@ -2,11 +2,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { markOf } from '../../../../../test/support/marks.ts';
 import { ObjectServer } from '../../../../../test/support/servers/object-server.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -530,23 +525,5 @@ describe('the object store guard', () => {
       await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     }
     expect(await text(first, 'eu/f')).toBe('first');
-  });
-
-  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const guard = await guardObjects(
-      { url: server.url },
-      { lock: 'r', signedTokens: { keys, required: true } },
-    );
-    await expect(
-      guard.withFence(held(2 ** 52), (objects) => objects.write('f', 'x')),
-    ).rejects.toMatchObject({
-      code: 'token-unsigned',
-    });
-    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await guard.withFence(signToken(keys, { ...claims, token: 3 }), (objects) =>
-      objects.write('f', 'signed'),
-    );
-    expect(await text(guard, 'f')).toBe('signed');
   });
 });

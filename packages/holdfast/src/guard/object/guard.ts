@@ -6,7 +6,7 @@
 import { systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { NAME_LENGTH_MAX } from '../../model/signed-token.ts';
+import { NAME_LENGTH_MAX } from '../../model/names.ts';
 import { declaredLock, lockOfPath } from '../grants/declared-lock.ts';
 import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
 import {

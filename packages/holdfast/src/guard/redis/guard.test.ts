@@ -1,16 +1,10 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { lateKeys } from '../../../../../test/support/late-keys.ts';
 import { markOf } from '../../../../../test/support/marks.ts';
 import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
-import {
-  generateSigningKey,
-  signerKeySet,
-  signToken,
-} from '../../../../../test/support/signing.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { GrantData } from '../../model/grant.ts';
@@ -621,18 +615,5 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(push(7_899)).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await client.exists('{r}')).toBe(0);
     expect(await push(7_898)).toEqual([1, 7_898]);
-  });
-
-  it('refuses an invented token of 2^52 if signed tokens are required, and still admits real ones', async () => {
-    const keys = signerKeySet([generateSigningKey('k')]);
-    const strict = await guardRedis(client, {
-      signedTokens: { keys: lateKeys(keys).keys, required: true },
-    });
-    await expect(runWith(strict, held(2 ** 52), set('x'))).rejects.toMatchObject({
-      code: 'token-unsigned',
-    });
-    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
-    await runWith(strict, signToken(keys, { ...claims, token: 3 }), set('signed'));
-    expect(await client.get('{r}')).toBe('signed');
   });
 });

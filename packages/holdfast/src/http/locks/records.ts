@@ -4,7 +4,7 @@
  *
  * The handle contains a hash of the idempotency key, and the record's key contains a hash of that
  * hash, so reading the backend doesn't reveal either the idempotency key or the handle. The record
- * is signed with the first hash, because other users of a shared server may be able to write to its
+ * is signed with the first hash, because other users of a shared backend may be able to write to its
  * key.
  */
 

@@ -3,10 +3,9 @@
 import { LIMITS } from '../../backend/contract.ts';
 import type { RedisOptions } from '../../backend/redis/open.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { checkText } from '../../model/names.ts';
+import { checkText, NAME_LENGTH_MAX } from '../../model/names.ts';
 import { checkOptions } from '../../model/options.ts';
 import { ensureNotHttpClient } from '../../model/redis/client.ts';
-import { NAME_LENGTH_MAX } from '../../model/signed-token.ts';
 import type { RedlockClient } from './keys.ts';
 
 /** @beta */
