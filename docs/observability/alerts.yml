@@ -2,23 +2,6 @@
 groups:
   - name: holdfast
     rules:
-      - alert: HoldfastStoreGone
-        expr: etcd_server_has_leader == 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }}: the server's store isn't responding"
-          description: "This server's clients can't acquire or renew locks, so holders will stop when their leases run out."
-
-      - alert: HoldfastAlarm
-        expr: holdfast_alarm == 1
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }}: alarm {{ $labels.alarm }}"
-          description: "With no-space, new writes and locks are rejected, but renewals and releases still work. With corrupt, restore a backup."
-
       - alert: HoldfastGuardRejects
         expr: sum by (guard) (increase(holdfast_guard_rejected_total[10m])) > 10
         labels:
@@ -96,15 +79,6 @@ groups:
           summary: "the schedule {{ $labels.schedule }} failed {{ $value | humanize }} times in an hour"
           description: "holdfast cron ls shows the result of its last run."
 
-      - alert: HoldfastLeasesExpire
-        expr: sum by (instance) (rate(holdfast_lease_expired_total[10m])) > 1
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: more than one lease is expiring per second"
-          description: "Holders are exiting without releasing their locks, or they can't renew in time."
-
       - alert: HoldfastRenewalsLate
         expr: sum by (instance) (rate(holdfast_renew_late_total[10m])) > 0.1
         for: 10m
@@ -112,53 +86,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: renewals are arriving with less than a third of the TTL left"
-          description: "Leases are close to expiring. Check for event loop delays on this instance and its clients."
-
-      - alert: HoldfastEventLoopLate
-        expr: holdfast_eventloop_lag_seconds{quantile="0.99"} > 0.25
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: the event loop is lagging by {{ $value | humanizeDuration }}"
-
-      - alert: HoldfastCommitsSlow
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(holdfast_store_commit_seconds_bucket[5m]))) > 0.25
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: commits take {{ $value | humanizeDuration }}"
-          description: "Disk syncs are slow. Check whether other programs are using the disk heavily."
-
-      - alert: HoldfastWatchBehind
-        expr: holdfast_watch_lag_revisions > 10000
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: a watch is {{ $value | humanize }} revisions behind"
-          description: "A client isn't reading from its watch. The watch will fail once its revision is compacted."
-
-      - alert: HoldfastLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total[1h]) > 3
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in an hour"
-
-      - alert: HoldfastCallsFail
-        expr: sum by (instance, grpc_code) (rate(grpc_server_handled_total{grpc_code=~"Internal|DataLoss|Unavailable"}[5m])) > 0.1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: calls are failing with {{ $labels.grpc_code }}"
-
-      - alert: HoldfastDescriptorsRunOut
-        expr: process_open_fds{job=~"holdfast.*"} > 50000
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize }} open file descriptors"
+          description: "Leases are close to expiring. Check for event loop delays on this instance, and for a slow lock backend."

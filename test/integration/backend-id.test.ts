@@ -3,19 +3,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import {
-  AuthService,
-  ExtensionsService,
-  KVService,
-} from '../../packages/etcd/src/wire/messages/methods.ts';
-import {
-  PASSWORDS,
-  refusedCall,
-  ServerFixture,
-} from '../../packages/etcd/test/security/server-fixture.ts';
 import { copy } from '../../packages/holdfast/src/backend/copy.ts';
 import { openMemoryBackend } from '../../packages/holdfast/src/backend/memory.ts';
-import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 import { beginEpoch } from '../../packages/holdfast/src/cli/store/begin-epoch.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
@@ -96,49 +85,4 @@ it('a copy of the store is the same backend, with higher tokens', async () => {
   await copy(source, target);
   const grant = await (await client(target)).acquire('x');
   expect(String(await guard.withFence(grant, (dir) => dir.read('a.txt')))).toBe('old');
-});
-
-describe('a server with users', () => {
-  let fixture: ServerFixture;
-  beforeEach(async () => {
-    fixture = await ServerFixture.open();
-    closing.push(() => fixture[Symbol.asyncDispose]());
-    await fixture.withAccessControl();
-  });
-
-  it('reports one backend ID to all its users, and a different one to each tenant', async () => {
-    const root = await fixture.as('root');
-    await root.unary(AuthService.UserAdd, { name: 'acme/ann', password: PASSWORDS.ann });
-    const nameFor = async (user: string, password: string): Promise<string | undefined> => {
-      const login = `${encodeURIComponent(user)}:${password}`;
-      const locks = await client(`etcd://${login}@127.0.0.1:${fixture.server.port}`);
-      return (await locks.backend.status()).backendId;
-    };
-    const own = await nameFor('root', PASSWORDS.root);
-    expect(own).toMatch(/^[0-9a-f]{16}$/);
-    expect(await nameFor('ann', PASSWORDS.ann)).toBe(own);
-    expect(await nameFor('eve', PASSWORDS.eve)).toBe(own);
-    expect(await nameFor('acme/ann', PASSWORDS.ann)).not.toBe(own);
-  });
-
-  it('keeps its name when a user deletes all keys, or may not write all of them', async () => {
-    const [root, ann] = [await fixture.as('root'), await fixture.as('ann')];
-    const permit = (range: { key: Uint8Array; rangeEnd: Uint8Array }) =>
-      root.unary(AuthService.RoleGrantPermission, { name: 'ab', perm: { permType: 2, ...range } });
-    const name = async () => (await ann.unary(ExtensionsService.Identify, {})).name;
-    const own = await name();
-    const key = utf8('.holdfast/backend-id');
-    const put = { key, value: utf8('other') };
-    await permit({ key: utf8('.holdfast/'), rangeEnd: utf8('.holdfast0') });
-    expect(await refusedCall(ann, KVService.Put, put)).toMatchObject({ code: 7 });
-    expect(await refusedCall(ann, KVService.DeleteRange, { key })).toMatchObject({ code: 7 });
-
-    const everything = { key: utf8('\x01'), rangeEnd: utf8('\0') };
-    await permit(everything);
-    await ann.unary(KVService.DeleteRange, everything);
-    expect(await name()).toBe(own);
-    // As `copy` does, and `holdfast store adopt`.
-    await ann.unary(KVService.Put, put);
-    expect(await name()).toBe('other');
-  });
 });

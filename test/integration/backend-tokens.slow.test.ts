@@ -6,14 +6,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
-import { EPOCH_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
-import { openKv } from '../../packages/etcd/src/kv/open.ts';
-import { serve } from '../../packages/etcd/src/server/serve.ts';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
 import { copy } from '../../packages/holdfast/src/backend/copy.ts';
 import { openBackend } from '../../packages/holdfast/src/backend/open.ts';
-import { text } from '../../packages/holdfast/src/base/bytes.ts';
 import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
 import { command as token } from '../../packages/holdfast/src/cli/locks/token.ts';
 import { command as advance } from '../../packages/holdfast/src/cli/store/advance.ts';
@@ -42,19 +37,12 @@ const URLS = {
     onTestFinished(() => server.stop());
     return `etcd://127.0.0.1:${server.port}`;
   },
-  gateway: async (): Promise<string> => serveOn(await openKv(await URLS.etcd())),
 };
 
 async function open(url: string): Promise<Backend> {
   const backend = await openBackend(url);
   onTestFinished(() => backend.close());
   return backend;
-}
-
-async function serveOn(kv: Kv): Promise<string> {
-  const server = await serve({ kv, listen: { port: 0 } });
-  onTestFinished(() => server.close().then(() => kv.close()));
-  return `etcd://127.0.0.1:${server.port}`;
 }
 
 /** One token of each primitive that computes its own. */
@@ -100,31 +88,25 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
     }
   }, 120_000);
 
-  test.each(['directory', 'etcd'] as const)(
-    'the lock of an etcd client has one token everywhere: a server on %s',
-    async (kind) => {
-      const store = await openKv(await URLS[kind]());
-      const url = await serveOn(store);
-      const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
-      const post = async (path: string, body: object) => {
-        const request = { method: 'POST', body: JSON.stringify(body) };
-        return JSON.parse(
-          await (await fetch(`${url.replace('etcd', 'http')}/v3/${path}`, request)).text(),
-        );
-      };
-      const { ID: lease } = await post('lease/grant', { TTL: 60 });
-      const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
-      const { header, kvs } = await post('kv/range', { key });
-      const offset = Number(header.token_offset ?? 0);
-      const [stored] = (await store.range({ key: EPOCH_KEY })).kvs;
-      expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
-      const expected = Number(kvs[0].create_revision) + offset;
-      expect(expected).toBeGreaterThan(above);
-      expect((await post('extensions/sign-token', { key })).token).toBe(String(expected));
-      expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
-      expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
-      await using locks = await connect(url);
-      expect((await locks.inspect('py/1')).holder?.token).toBe(expected);
-    },
-  );
+  test("every tool reports the same token for another etcd client's lock", async () => {
+    const url = await URLS.etcd();
+    const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
+    const post = async (path: string, body: object) => {
+      const request = { method: 'POST', body: JSON.stringify(body) };
+      return JSON.parse(
+        await (await fetch(`${url.replace('etcd', 'http')}/v3/${path}`, request)).text(),
+      );
+    };
+    const read = async (key: string) => (await post('kv/range', { key })).kvs[0];
+    const { ID: lease } = await post('lease/grant', { TTL: 60 });
+    const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
+    // The token is the key's creation revision, plus the offset that `advance` stored.
+    const [, offset] = atob((await read(btoa('.holdfast/epoch'))).value).split(' ');
+    const expected = Number((await read(key)).create_revision) + Number(offset);
+    expect(expected).toBeGreaterThan(above);
+    expect(await runCommand(token, ['py/1', '--url', url])).toEqual(printed(`${expected}\n`));
+    expect((await runCommand(ls, ['--url', url])).out).toContain(` ${expected} `);
+    await using locks = await connect(url);
+    expect((await locks.inspect('py/1')).holder?.token).toBe(expected);
+  });
 });

@@ -9,8 +9,6 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { openKv } from '../../packages/etcd/src/kv/open.ts';
-import { serve } from '../../packages/etcd/src/server/serve.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import { installed } from '../support/servers/daemon.ts';
@@ -104,11 +102,6 @@ interface Started {
   stop(): Promise<void>;
 }
 
-async function startHoldfast(): Promise<Started> {
-  const server = await serve({ kv: await openKv('memory:'), listen: { port: 0 } });
-  return { url: `etcd://127.0.0.1:${server.port}`, stop: () => server.close() };
-}
-
 async function startEtcdMember(): Promise<Started> {
   const member = await startEtcd();
   return { url: member.url.replace('http:', 'etcd:'), stop: () => member.stop() };
@@ -116,7 +109,6 @@ async function startEtcdMember(): Promise<Started> {
 
 /** On these backends, connections and timers exist also while the client is idle. */
 describe.each([
-  { name: 'a Holdfast server', commands: [], start: startHoldfast },
   { name: 'etcd', commands: ['etcd'], start: startEtcdMember },
   {
     name: 'PostgreSQL',

@@ -4,11 +4,11 @@ import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
-import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installPacked } from '../../scripts/packed.mjs';
 import { BYZANTINE, ETCD } from '../../scripts/workspaces.mjs';
-import { freePortRange, freshDirectory } from '../support/servers/daemon.ts';
-import { serving } from '../support/servers/holdfast.ts';
+import { freePortRange, freshDirectory, installed } from '../support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../support/servers/etcd.ts';
 
 function node(cwd: string, ...args: string[]) {
   return spawnSync(process.execPath, args, { cwd, encoding: 'utf8', timeout: 50_000 });
@@ -21,11 +21,9 @@ describe('the library alone', () => {
   beforeAll(() => installPacked(project));
 
   test.each([
-    ['server run --listen 0', '@holdfast/etcd'],
-    ['server user add ann', '@holdfast/etcd'],
     ['witness trial ./trial', '@holdfast/byzantine'],
     ['ls --url etcd://127.0.0.1:1', '@holdfast/etcd'],
-    ['store backup saved --from etcd://127.0.0.1:1', '@holdfast/etcd'],
+    ['store copy etcd://127.0.0.1:1 ./copy', '@holdfast/etcd'],
     [
       'guard http --upstream http://127.0.0.1:1 --marks ./marks --metrics 127.0.0.1:0',
       'prom-client',
@@ -51,7 +49,7 @@ describe('the library alone', () => {
     }
   });
 
-  test('it has the console once, and no HTTP/2 or threshold signatures', () => {
+  test('it has the console once, and no etcd client or threshold signatures', () => {
     const texts = readdirSync(join(project, 'node_modules/holdfast'), {
       recursive: true,
       withFileTypes: true,
@@ -59,38 +57,95 @@ describe('the library alone', () => {
       .filter((entry) => entry.isFile() && !entry.name.endsWith('.md'))
       .map(({ parentPath, name }) => readFileSync(join(parentPath, name), 'utf8'));
     expect(texts.filter((text) => text.includes('?asset=console.js'))).toHaveLength(1);
-    expect(texts.filter((text) => /HpackDecoder|bls12-381/.test(text))).toHaveLength(0);
+    expect(texts.filter((text) => /etcdserverpb|bls12-381/.test(text))).toHaveLength(0);
   });
 });
 
-test('with the etcd package, a program and its bundle reach a server, unless the versions differ', async () => {
+describe.skipIf(!installed('etcd'))('with the etcd package', () => {
+  /** In an ESM bundle, the gRPC library's CommonJS code needs a `require` function. */
+  const REQUIRE_BANNER =
+    "import { createRequire as createBundleRequire } from 'node:module'; const require = createBundleRequire(import.meta.url);";
+  const HELD = { stdout: 'held\n', stderr: '', status: 0 };
   const project = freshDirectory('both');
-  await installPacked(project, ['@holdfast/etcd']);
-  const server = await serving(['--store', 'memory:']);
-  onTestFinished(() => void server.child.kill('SIGKILL'));
-  const contents = `import { connect } from 'holdfast';
-    const locks = await connect('etcd://127.0.0.1:${server.port}');
-    await locks.withLock('a', () => console.log('held'));
-    await locks.close();`;
-  const held = { stdout: 'held\n', stderr: '', status: 0 };
-  expect(node(project, '--input-type=module', '-e', contents)).toMatchObject(held);
-
-  const outfile = join(project, 'program.mjs');
-  buildSync({
-    stdin: { contents, resolveDir: project },
-    outfile,
-    bundle: true,
-    format: 'esm',
-    platform: 'node',
-    logLevel: 'error',
+  let etcd: Etcd;
+  beforeAll(async () => {
+    await installPacked(project, ['@holdfast/etcd']);
+    etcd = await startEtcd();
   });
-  expect(node(project, outfile)).toMatchObject(held);
+  afterAll(() => etcd?.stop());
 
-  const entry = join(project, 'node_modules/@holdfast/etcd/dist/index.js');
-  writeFileSync(entry, readFileSync(entry, 'utf8').replace(ETCD.manifest.version, '0.9.0'));
-  expect(node(project, outfile).stderr).toContain(
-    "@holdfast/etcd 0.9.0 doesn't work with holdfast",
+  function program(format: 'esm' | 'cjs'): string {
+    const header =
+      format === 'esm'
+        ? "import { connect } from 'holdfast';"
+        : "const { connect } = require('holdfast');";
+    return `${header}
+      connect('etcd://127.0.0.1:${etcd.port}').then(async (locks) => {
+        await locks.withLock('a', () => console.log('held'));
+        await locks.close();
+      });`;
+  }
+
+  function bundle(
+    format: 'esm' | 'cjs',
+    contents: string,
+    { folder = project, banner = '' } = {},
+  ): string {
+    const outfile = join(folder, format === 'esm' ? 'bundle.mjs' : 'bundle.cjs');
+    buildSync({
+      stdin: { contents, resolveDir: project },
+      outfile,
+      bundle: true,
+      format,
+      platform: 'node',
+      banner: { js: banner },
+      logLevel: 'error',
+    });
+    return outfile;
+  }
+
+  test.each([
+    ['esm', 'module'],
+    ['cjs', 'commonjs'],
+  ] as const)('a program acquires a lock on etcd (%s)', (format, type) => {
+    expect(node(project, `--input-type=${type}`, '-e', program(format))).toMatchObject(HELD);
+  });
+
+  test.each(['esm', 'cjs'] as const)(
+    "a bundle loads the package from the project's node_modules (%s)",
+    (format) => {
+      expect(node(project, bundle(format, program(format)))).toMatchObject(HELD);
+    },
   );
+
+  test.each(['esm', 'cjs'] as const)(
+    'a bundle that includes the package runs without node_modules (%s)',
+    (format) => {
+      const contents = `import { connect } from 'holdfast';
+        import { open } from '@holdfast/etcd';
+        open('etcd://127.0.0.1:${etcd.port}').then(async (backend) => {
+          const locks = await connect(backend);
+          await locks.withLock('a', () => console.log('held'));
+          await locks.close();
+          await backend.close();
+        });`;
+      const elsewhere = freshDirectory('bundle');
+      const banner = format === 'esm' ? REQUIRE_BANNER : '';
+      expect(
+        node(elsewhere, bundle(format, contents, { folder: elsewhere, banner })),
+      ).toMatchObject(HELD);
+    },
+  );
+
+  test("rejects a version that doesn't match the library's", () => {
+    const entry = join(project, 'node_modules/@holdfast/etcd/dist/index.js');
+    const original = readFileSync(entry, 'utf8');
+    onTestFinished(() => writeFileSync(entry, original));
+    writeFileSync(entry, original.replace(ETCD.manifest.version, '0.9.0'));
+    expect(node(project, '--input-type=module', '-e', program('esm')).stderr).toContain(
+      "@holdfast/etcd 0.9.0 doesn't work with holdfast",
+    );
+  });
 });
 
 describe('with the byzantine package', () => {

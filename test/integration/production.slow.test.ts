@@ -4,16 +4,15 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { createConnection, createServer } from 'node:net';
 import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { pipeline } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { beforeEach, describe, expect, it, onTestFinished, test, vi } from 'vitest';
-import { type FileKv, openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
-import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
-import { type RunningServer, serve } from '../../packages/etcd/src/server/serve.ts';
-import { type Clock, ManualClock } from '../../packages/holdfast/src/base/clock.ts';
+import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import {
   connect,
@@ -31,6 +30,7 @@ import {
 } from '../../packages/holdfast/src/testing/index.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import { installed } from '../support/servers/daemon.ts';
+import { startEtcd } from '../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 import { startProxy } from '../support/servers/proxy.ts';
 
@@ -71,42 +71,23 @@ async function holder(url: string, options: HolderOptions = {}): Promise<ChildPr
   return child;
 }
 
-/** A server in this process on its own store, behind a proxy that can cut the connections. */
-interface Served {
-  readonly url: string;
-  /** Replaces the server as after a crash: the new one takes the store over without help from the old. */
-  restart(): Promise<void>;
+const hasEtcd = installed('etcd');
+
+/** Starts a single etcd member, which stops when the test finishes. */
+async function startMember() {
+  let member = await startEtcd();
+  onTestFinished(() => member.stop());
+  const { port } = member;
+  const crashAndRestart = async (): Promise<void> => {
+    await member.kill();
+    member = await member.restart();
+  };
+  return { url: `etcd://127.0.0.1:${port}`, port, crashAndRestart };
 }
 
-async function startServer(clock?: Clock): Promise<Served> {
-  const path = join(directory, 'data');
-  const running: { readonly kv: FileKv; readonly server: RunningServer }[] = [];
-  onTestFinished(async () => {
-    for (const { kv, server } of running) {
-      await server.close();
-      await kv.close();
-    }
-  });
-  const open = async (unresponsiveSocket?: string): Promise<number> => {
-    const options = { ...(clock && { clock }), role: 'shared' as const, unresponsiveSocket };
-    const kv = await openFileKv(path, options);
-    const server = await serve({ kv, listen: { port: 0 } });
-    running.push({ kv, server });
-    return server.port;
-  };
-  const proxy = await startProxy(await open());
-  onTestFinished(() => proxy.close());
-  const restart = async (): Promise<void> => {
-    proxy.target = undefined;
-    proxy.cut();
-    proxy.target = await open(running.at(-1)!.kv.socket.name);
-  };
-  return { url: `etcd://127.0.0.1:${proxy.port}`, restart };
-}
-
-describe('an outage that is shorter than the TTL', () => {
+describe.skipIf(!hasEtcd)('an outage that is shorter than the TTL', () => {
   it('costs a holder nothing, and waiters keep their places', async () => {
-    const { url, restart } = await startServer();
+    const { url, crashAndRestart } = await startMember();
     const [locks, second, third] = [
       await connected(url),
       await connected(url),
@@ -123,7 +104,7 @@ describe('an outage that is shorter than the TTL', () => {
     await expect
       .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 20_000 })
       .toBe(1);
-    await restart();
+    await crashAndRestart();
     const late = wait(third, 'third');
     await expect
       .poll(async () => (await locks.inspect('a')).waiters.length, { timeout: 20_000 })
@@ -137,32 +118,41 @@ describe('an outage that is shorter than the TTL', () => {
   });
 });
 
-test('a process that starts before its server connects when the server is there', async () => {
-  const server = await serve({ kv: await openMemoryKv(), listen: { port: 0 } });
-  onTestFinished(() => server.close());
-  const proxy = await startProxy(server.port);
-  onTestFinished(() => proxy.close());
-  proxy.target = undefined;
-  const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
-  const backend = { callTimeout: 100 };
-  const refused = connect(url, { backend });
-  await expect(refused).rejects.toThrow(`Can't connect to etcd://127.0.0.1:${proxy.port}: `);
-  const connecting = connected(url, { backend, waitTimeout: '1m' });
-  await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
-  proxy.target = server.port;
-  await (await connecting).acquire('a');
+test.skipIf(!hasEtcd)('a client connects to etcd through a Unix socket', async () => {
+  const { port } = await startMember();
+  const path = join(directory, 'locks.sock');
+  const relay = createServer((socket) => {
+    pipeline(socket, createConnection(port, '127.0.0.1'), socket, () => {});
+  });
+  await once(relay.listen(path), 'listening');
+  onTestFinished(() => void relay.close());
+  const locks = await connected(`etcd+unix:${path}`);
+  expect(await locks.withLock('a', ({ held }) => held)).toBe(true);
 });
 
-test('a program without a log is warned when another store answers', async () => {
+test.skipIf(!hasEtcd)(
+  'a process that starts before its server connects when the server is there',
+  async () => {
+    const server = await startMember();
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    proxy.target = undefined;
+    const url = `etcd://user:secret@127.0.0.1:${proxy.port}`;
+    const backend = { callTimeout: 100 };
+    const refused = connect(url, { backend });
+    await expect(refused).rejects.toThrow(`Can't connect to etcd://127.0.0.1:${proxy.port}: `);
+    const connecting = connected(url, { backend, waitTimeout: '1m' });
+    await Promise.race([connecting, new Promise((resolve) => setTimeout(resolve, 500))]);
+    proxy.target = server.port;
+    await (await connecting).acquire('a');
+  },
+);
+
+test.skipIf(!hasEtcd)('a program without a log is warned when another store answers', async () => {
   const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
   onTestFinished(() => warn.mockRestore());
   const warnings = (): string => warn.mock.calls.join('\n');
-  const start = async (): Promise<RunningServer> => {
-    const server = await serve({ kv: await openMemoryKv(), listen: { port: 0 } });
-    onTestFinished(() => server.close());
-    return server;
-  };
-  const proxy = await startProxy((await start()).port);
+  const proxy = await startProxy((await startMember()).port);
   onTestFinished(() => proxy.close());
   const locks = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
   locks.schedule('s', '* * * * * *', () => {});
@@ -170,7 +160,7 @@ test('a program without a log is warned when another store answers', async () =>
   await locks.acquire('a');
   locks.acquire('a').catch(() => {});
   await expect.poll(warnings, { timeout: 20_000 }).toContain('To see every long wait');
-  proxy.target = (await start()).port;
+  proxy.target = (await startMember()).port;
   proxy.cut();
   await expect.poll(warnings, { timeout: 30_000 }).toContain('A different cluster is responding');
 });
@@ -220,14 +210,14 @@ test.each(['refusing', 'silent'] as const)(
   },
 );
 
-describe('a process that gets a signal', () => {
+describe.skipIf(!hasEtcd)('a process that gets a signal', () => {
   it.each(['SIGINT', 'SIGTERM'] as const)(
     'frees what it held when it closes its client, as the page shows (%s)',
     async (signal) => {
       const page = readFileSync('docs/production/shutdown.md', 'utf8');
       // The holder never releases, so it uses the whole time of the drain.
       const handler = /(for \(const \[signal.*?)```/s.exec(page)![1]!.replace('20s', '100ms');
-      const { url } = await startServer();
+      const { url } = await startMember();
       // npm forwards the signal that the terminal has sent already.
       const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
       const child = await holder(url, { before: handler + again });
@@ -239,15 +229,12 @@ describe('a process that gets a signal', () => {
   );
 
   it('without that leaves its lock to the TTL', async () => {
-    const clock = new ManualClock();
-    const { url } = await startServer(clock);
-    const child = await holder(url, { ttl: '4s' });
+    const { url } = await startMember();
+    const child = await holder(url, { ttl: '10s' });
     const client = await connected(url);
     child.kill('SIGTERM');
     await ended(child);
-    clock.advance(3_900);
     expect(await client.tryAcquire('a')).toBeUndefined();
-    clock.advance(100);
     await (await client.acquire('a', { waitTimeout: '30s' })).release();
   });
 });

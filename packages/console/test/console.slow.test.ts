@@ -114,11 +114,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     return page;
   }
 
-  /** Acquires the locks `PREFIX/0` to `PREFIX/(count - 1)`, a hundred at a time. */
+  /** Acquires the locks `PREFIX/0` to `PREFIX/(count - 1)`, 25 at a time. */
   async function acquireMany(prefix: string, count: number): Promise<void> {
-    for (let from = 0; from < count; from += 100)
+    for (let from = 0; from < count; from += 25)
       await locks.acquire(
-        Array.from({ length: 100 }, (_, i) => `${prefix}/${from + i}`),
+        Array.from({ length: 25 }, (_, i) => `${prefix}/${from + i}`),
         { ttl: '10m' },
       );
   }
@@ -308,6 +308,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test("keeps distributions out of the main menu, and hides the database's pages", async () => {
+    // The page asks for jobs until it learns that the console has no database.
+    expectedErrors = /status of 404/;
     const page = await open('#/jobs');
     await page.getByText('Nothing needs attention').waitFor();
     const menu = page.getByRole('navigation', { name: 'Main' });

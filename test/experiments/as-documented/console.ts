@@ -20,6 +20,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
+import { consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
 import type { LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Effects } from '../../../packages/holdfast/src/model/jobs.ts';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
@@ -48,12 +49,6 @@ const VIEWS = {
   schedules: '.rows .row',
   'schedules/billing': '.rows .row',
   rejections: '.rows .row',
-  leases: 'a.row',
-  'leases/1': 'main > p',
-  keys: 'a.row',
-  'keys/.holdfast%2Fschedule%2Fbilling': 'pre',
-  changes: 'a.row',
-  server: '.rows .row',
 };
 const AFTER_KILL = {
   'failed-job': /5 "invoice" jobs have failed/,
@@ -75,7 +70,7 @@ const PARTS = [
   ...['directory', 'postgres', 'redis'].map((backend) => [backend, backend, findTroubles] as const),
   ['jobs', 'postgres', repairBilling] as const,
   ['million', 'postgres', browseMillion] as const,
-  ['views', 'server', checkViews] as const,
+  ['views', 'directory', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
 ];
 
@@ -286,11 +281,12 @@ async function browseMillion(trial: Trial): Promise<void> {
     (await shop.countTableScans()) > scansBefore + scans;
 }
 
-/** On a server, which has all views but those of jobs and effects. */
+/** Checks the lock backend's views. The other parts check the views of jobs and effects. */
 async function checkViews(trial: Trial): Promise<void> {
   const { page, url, check, log } = trial;
   await (await startWorkload(trial, url)).causeTroubles();
-  const address = `${url.replace('etcd', 'http')}/console/`;
+  const locks = await openClient(trial, url);
+  const address = await listen(trial, consoleHandler(locks, { ...MOUNT, allowActions: true }));
   await page.goto(address);
   await page.evaluate(axe.source);
   const faults: string[] = [];

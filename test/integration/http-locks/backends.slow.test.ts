@@ -6,13 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { serve } from '../../../packages/etcd/src/server/serve.ts';
-import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import { lockApiHandler, toNodeHandler } from '../../../packages/holdfast/src/http/index.ts';
 import { listening } from '../../support/listening.ts';
 import { installed } from '../../support/servers/daemon.ts';
+import { startEtcd } from '../../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import { eventually } from '../../support/waiting.ts';
@@ -47,18 +46,13 @@ function startDirectory(): Promise<string[]> {
   return withReplicas(path);
 }
 
-async function startServers(): Promise<string[]> {
-  const { kv, server } = own(await ServerFixture.open());
-  const second = own(await serve({ kv, listen: { port: 0 } }));
-  return [
-    `etcd://127.0.0.1:${server.port}`,
-    ...[server, second].map(({ port }) => `http://127.0.0.1:${port}`),
-  ];
-}
-
 const BACKENDS = [
   ['a directory', [], startDirectory],
-  ['the server', [], startServers],
+  [
+    'etcd (needs it)',
+    ['etcd'],
+    async () => withReplicas(`etcd://127.0.0.1:${own(await startEtcd()).port}`),
+  ],
   [
     'PostgreSQL (needs it)',
     postgresCommands,

@@ -5,14 +5,9 @@ import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import express from 'express';
-import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
-import { prefixEnd } from '../../../packages/etcd/src/kv/model/range.ts';
-import { AuthService, KVService } from '../../../packages/etcd/src/wire/messages/methods.ts';
-import { Scheduler } from '../../../packages/etcd/src/wire/net/limits/scheduler.ts';
-import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';
+import { afterEach, expect, test, vi } from 'vitest';
 import type { Operation, Result } from '../../../packages/holdfast/src/backend/contract.ts';
 import { copy } from '../../../packages/holdfast/src/backend/copy.ts';
-import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { command } from '../../../packages/holdfast/src/cli/locks/api.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
@@ -23,9 +18,8 @@ import {
   toNodeHandler,
 } from '../../../packages/holdfast/src/http/index.ts';
 import { listening } from '../../support/listening.ts';
-import { clockWithoutTimeouts, eventually } from '../../support/waiting.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Caller, OPENAPI, schemaErrors } from './caller.ts';
-import { killWhileWaiting } from './killed-replica.ts';
 
 const name = 'orders/1';
 const LONG_WAIT = { name, ttlMs: 60_000, waitMs: 60_000 };
@@ -248,129 +242,6 @@ test('if records are refused, a release works and an acquire leaves the lock fre
   expect((await api.inspect(name)).holders).toEqual([]);
 });
 
-/** Adds a user with the permissions that the page names, and logs in as the page says. */
-async function addUser(fixture: ServerFixture, user: string): Promise<Caller> {
-  const root = await fixture.as('root');
-  const login = { name: user, password: 'pw' };
-  await root.unary(AuthService.UserAdd, login);
-  await root.unary(AuthService.RoleAdd, { name: user });
-  for (const key of ['orders/', '.holdfast/http/orders%2F'].map((prefix) => utf8(prefix))) {
-    const perm = { permType: 2, key, rangeEnd: prefixEnd(key) };
-    await root.unary(AuthService.RoleGrantPermission, { name: user, perm });
-  }
-  await root.unary(AuthService.UserGrantRole, { user, role: user });
-  const response = await fixture.json('/v3/auth/authenticate', JSON.stringify(login));
-  const { token } = (await response.json()) as { token: string };
-  return new Caller(new URL(response.url).origin, { authorization: `Bearer ${token}` });
-}
-
-/** Holds back the calls of users until `open`, as a busy server would, and counts those that get a turn. */
-function holdTurns() {
-  const { turn } = Scheduler.prototype;
-  const gate = deferred<void>();
-  const turns = { requested: 0, served: 0, open: () => gate.resolve() };
-  const spy = vi.spyOn(Scheduler.prototype, 'turn');
-  spy.mockImplementation(async function (this: Scheduler, key, call) {
-    // A request also takes one turn on its arrival, before its user is known.
-    const isArrival = call && 'socket' in call;
-    if (isArrival || !key.group.startsWith('user ')) return await turn.call(this, key, call);
-    turns.requested++;
-    await gate.promise;
-    await turn.call(this, key, call);
-    turns.served++;
-  });
-  onTestFinished(() => spy.mockRestore());
-  return turns;
-}
-
-test.each(['own', 'shared'])(
-  'many acquires delay neither a renewal of their user nor an acquire of another (%s connections)',
-  async (connections) => {
-    const [count, ttlMs] = [100, 60_000];
-    // The test is about the order of the answers. Each step of an acquire waits for a step of all others.
-    await using fixture = await ServerFixture.openWithAccessControl({
-      clock: clockWithoutTimeouts,
-    });
-    const [bob, kim] = [await addUser(fixture, 'acme/bob'), await addUser(fixture, 'acme/kim')];
-    // Like a proxy, `fetch` reuses these connections for any user.
-    if (connections === 'shared')
-      await Promise.all(Array.from({ length: count + 10 }, () => bob.inspect(name)));
-    const grantLease = vi.spyOn(fixture.kv, 'grantLease');
-    const held = await bob.acquire({ name, ttlMs });
-    const lease = await grantLease.mock.results[0]!.value;
-    const turns = holdTurns();
-    const many = Array.from({ length: count }, (_, i) =>
-      bob.acquire({ name: `orders/many/${i}`, ttlMs }),
-    );
-    await eventually(() => turns.requested === count, 'the acquires');
-    const keepAlive = fixture.kv.keepAlive.bind(fixture.kv);
-    const renewedAtTurn = deferred<number>();
-    vi.spyOn(fixture.kv, 'keepAlive').mockImplementation((...args) => {
-      if (args[0] === lease.id) renewedAtTurn.resolve(turns.served);
-      return keepAlive(...args);
-    });
-    const late = Promise.all([bob.renew(held), kim.acquire({ name: 'orders/one', ttlMs })]);
-    await eventually(() => turns.requested === count + 2, 'the late requests');
-    turns.open();
-    const [renewal, { grant }] = await late;
-    const answers = await Promise.all(many);
-    expect(answers.filter(({ status }) => status !== 200)).toEqual([]);
-    const earlier = answers.filter((one) => one.grant.token < grant.token);
-    expect(renewal.status).toBe(200);
-    expect(await renewedAtTurn.promise).toBeLessThan(count);
-    expect(earlier.length).toBeLessThan(count / 2);
-  },
-);
-
-test('a server obeys users and tenants', async () => {
-  await using fixture = await ServerFixture.openWithAccessControl();
-  const url = `http://127.0.0.1:${fixture.server.port}`;
-  const [bob, kim, other] = [
-    await addUser(fixture, 'acme/bob'),
-    await addUser(fixture, 'acme/kim'),
-    await addUser(fixture, 'other/bob'),
-  ];
-  const key = randomUUID();
-  const held = await bob.acquire({ name }, key);
-  for (const [authorization, status] of [
-    ['', 401],
-    ['Bearer x', 401],
-    [await fixture.token('eve'), 403],
-  ] as const) {
-    const api = new Caller(url, { authorization });
-    const answers = await Promise.all([
-      api.acquire({ name }),
-      api.inspect(name),
-      api.renew(held),
-      api.release(held),
-    ]);
-    expect(answers).toMatchObject(Array(4).fill({ status }));
-  }
-  expect(await bob.acquire({ name: 'bills/1' })).toMatchObject({ status: 403 });
-  expect((await other.inspect(name)).holders).toEqual([]);
-  expect((await other.acquire({ name }, key)).grant.backendId).not.toBe(held.grant.backendId);
-  await other.release(held);
-  expect(await kim.renew(held)).toMatchObject({ status: 410 });
-  expect(await bob.renew(held)).toMatchObject({ status: 200 });
-  const waiting = kim.acquire(LONG_WAIT);
-  await untilWaiter(bob);
-  expect(await bob.release(held)).toEqual({ status: 200 });
-  expect(await waiting).toMatchObject({ status: 200 });
-  expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
-});
-
-test('on a server, a user ends the lock request that a killed replica has left', async () => {
-  await using fixture = await ServerFixture.openWithAccessControl();
-  const [bob, key] = [await addUser(fixture, 'bob'), randomUUID()];
-  const first = await bob.acquire(LONG_WAIT);
-  vi.stubEnv('HOLDFAST_PASSWORD', 'pw');
-  onTestFinished(() => void vi.unstubAllEnvs());
-  const url = `etcd://bob@127.0.0.1:${fixture.server.port}`;
-  await killWhileWaiting(url, { body: LONG_WAIT, key, observer: bob });
-  await bob.release(first);
-  expect(await bob.acquire(LONG_WAIT, key)).toMatchObject({ grant: { generation: 0 } });
-});
-
 test('a forged record does not make its caller end another lock', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
@@ -389,37 +260,4 @@ test('a forged record does not make its caller end another lock', async () => {
   );
   await api.release(held);
   expect(await api.renew(payroll)).toMatchObject({ status: 200 });
-});
-
-test('a server grants a lock with megabytes of other keys below its name', async () => {
-  await using fixture = await ServerFixture.open();
-  const client = fixture.client();
-  for (let at = 0; at < 50; at++) {
-    const success = Array.from({ length: 100 }, (_, i) => ({
-      requestPut: { key: utf8(`${name}/${at}/${i}`.padEnd(1_000, 'x')) },
-    }));
-    await client.unary(KVService.Txn, { success });
-  }
-  expect(await new Caller(fixture.server.url).acquire({ name })).toMatchObject({ status: 200 });
-});
-
-test('the wait of a deleted user ends', async () => {
-  await using fixture = await ServerFixture.openWithAccessControl();
-  const bob = await addUser(fixture, 'bob');
-  await bob.acquire(LONG_WAIT);
-  const waiting = bob.acquire(LONG_WAIT);
-  await untilWaiter(bob);
-  await (await fixture.as('root')).unary(AuthService.UserDelete, { name: 'bob' });
-  expect([401, 403]).toContain((await waiting).status);
-});
-
-test('a server that shuts down ends its waits, and removes their lock requests', async () => {
-  await using fixture = await ServerFixture.open();
-  const api = new Caller(`http://127.0.0.1:${fixture.server.port}`);
-  await api.acquire(LONG_WAIT);
-  const waiting = api.acquire(LONG_WAIT);
-  await untilWaiter(api);
-  await fixture.server.drain(500);
-  expect(await waiting).toMatchObject({ status: 503 });
-  expect(await fixture.kv.operator!.leases()).toHaveLength(1);
 });

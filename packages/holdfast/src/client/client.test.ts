@@ -7,8 +7,6 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it } from 'vitest';
 import { eventually } from '../../../../test/support/waiting.ts';
-import { openMemoryKv } from '../../../etcd/src/kv/memory/kv.ts';
-import { serve } from '../../../etcd/src/server/serve.ts';
 import { ManualClock } from '../base/clock.ts';
 import { connect } from './client.ts';
 
@@ -69,19 +67,8 @@ it('a path and its URL name the same store', async () => {
   }
 });
 
-it('connects to a server on a socket', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'holdfast-socket-'));
-  const path = join(directory, 'locks.sock');
-  await using kv = await openMemoryKv();
-  const server = await serve({ kv, listen: { path } });
-  try {
-    await using locks = await connect(`etcd+unix:${path}`);
-    expect(await locks.withLock('a', ({ held }) => held)).toBe(true);
-    await expect(connect(`unix:${path}`)).rejects.toThrow(`use etcd+unix:${path}`);
-  } finally {
-    await server.close();
-    rmSync(directory, { recursive: true });
-  }
+it('suggests the etcd scheme for the URL of a Unix socket', async () => {
+  await expect(connect('unix:/run/locks.sock')).rejects.toThrow('use etcd+unix:/run/locks.sock');
 });
 
 it('refuses times that are probably meant in seconds', async () => {

@@ -77,7 +77,7 @@ test('only the certified grant itself opens the guard', async () => {
   for (const shown of [
     `${grant}`,
     data,
-    { ...data, signed: certificate },
+    { ...data, certificate },
     { ...data, certifiedBy: witnesses.backendId },
   ])
     await refuse(shown);

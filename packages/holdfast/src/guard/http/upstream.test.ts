@@ -2,7 +2,7 @@
 
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import {
   Agent,
   type ClientRequest,
@@ -18,15 +18,14 @@ import {
   createServer as createSocketServer,
   type Socket,
 } from 'node:net';
-import { networkInterfaces, tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { networkInterfaces } from 'node:os';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '../../../../../test/support/keep-alive.ts';
 import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import { certificate } from '../../../../etcd/test/http2/harness.ts';
+import { Authority } from '../../../../../test/support/servers/certificate-authority.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { CacheAgent } from '../cache/agent.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';
@@ -345,9 +344,9 @@ it(
   'waits for a service with TLS that has received an upload whose client has disconnected',
   async () => {
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', '0');
-    const directory = mkdtempSync(join(tmpdir(), 'holdfast-tls-'));
-    closing.push(() => rmSync(directory, { recursive: true }), vi.unstubAllEnvs);
-    const { cert, key } = certificate(directory);
+    const authority = new Authority();
+    closing.push(() => rmSync(authority.directory, { recursive: true }), vi.unstubAllEnvs);
+    const { cert, key } = authority.issue('/CN=localhost');
     let events: string[] = [];
     const service = createTlsServer({ cert, key }, async (request, response) => {
       const body = await text(request).catch(() => undefined);
