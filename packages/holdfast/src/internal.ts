@@ -54,22 +54,20 @@ export type { Span } from './base/tracer.ts';
 export { withoutCredentials } from './base/url.ts';
 export { hostAndPort, listenAt } from './cli/address.ts';
 export { Command } from './cli/command.ts';
-export type { EtcdCommandLine } from './cli/etcd-package.ts';
+export type { EtcdHealth } from './cli/doctor/etcd.ts';
 export { readFile } from './cli/files/read-file.ts';
 export { saveFile } from './cli/files/save-file.ts';
 export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
-export type { CommandLine } from './cli/optional-packages.ts';
 export { duration, flagOf, JSON_OPTION, oneOf, repeated, wholeNumber } from './cli/options.ts';
-export { print, printDocument, printMessage, printPrompt, printResult } from './cli/output.ts';
+export { print, printDocument, printMessage, printResult } from './cli/output.ts';
 export { waitForStopSignal } from './cli/signals.ts';
-export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
+export type { CommandLine } from './cli/witness.ts';
 export { WAIT_OPTIONS, withLimits } from './client/limits.ts';
 export { TRY_TIMEOUT_MS } from './client/session/requests.ts';
 export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
 export { type CallbackScope, createGuard } from './guard/handle.ts';
-export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,
   type CertifyRequest,
@@ -82,6 +80,7 @@ export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
+export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,
   EPOCH_NUMBER_MAX,
@@ -93,18 +92,8 @@ export {
   revisionByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export {
-  isKeyId,
-  NAME_LENGTH_MAX,
-  SIGNED_TOKEN_LIFE_MS_MAX,
-  type SignedTokenClaims,
-  writeSignedToken,
-} from './model/signed-token.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
-export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
-export { CONSOLE_HEADER } from './operator/console/protocol.ts';
-export { findStores } from './operator/stores.ts';
 export { checkPackageVersion } from './peer.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
