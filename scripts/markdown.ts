@@ -23,7 +23,7 @@ export function listFiles(folder: string): string[] {
 }
 
 export function listPages(): string[] {
-  const nested = ['docs', 'examples', 'deploy', 'packages/etcd/adr'].flatMap(listFiles);
+  const nested = ['docs', 'examples', 'packages/etcd/adr'].flatMap(listFiles);
   return [...readdirSync('.'), ...nested, 'bench/RESULTS.md'].filter((path) =>
     path.endsWith('.md'),
   );

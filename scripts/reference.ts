@@ -23,7 +23,6 @@ const STABLE: Readonly<Record<string, string>> = {
 };
 
 const EXPERIMENTAL: Readonly<Record<string, string>> = {
-  './guard/signed-tokens': 'Keys for verifying signed tokens',
   './guard/custom': 'Interfaces for writing a custom guard',
   './testing/suites': 'Conformance tests for custom backends and guards',
   './guard/http': 'Fencing for HTTP handlers and services',

@@ -26,11 +26,8 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'guides',
     'files object-stores http-services caches devices',
   ),
-  'Shared state and CRDTs': inFolder('guides', 'shared-state unique-names offline'),
-  'Untrusted clients and servers': inFolder(
-    'guides',
-    'signed-tokens witnesses threshold-signatures',
-  ),
+  'Shared state and CRDTs': inFolder('guides', 'coordination shared-state unique-names offline'),
+  'Untrusted clients and servers': inFolder('guides', 'tenants witnesses threshold-signatures'),
   'Tools and integrations': [
     ...inFolder('guides', 'frameworks testing console command-line'),
     'guides/',
