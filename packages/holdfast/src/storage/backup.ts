@@ -1,13 +1,12 @@
 /**
- * The backup format, which serializes an entire store as a byte stream. All embedded stores use it.
+ * The backup format, which serializes an entire store as a byte stream.
  *
  *   head    magic, format, checksum
  *   record  key length, value length, key, value, checksum (repeated)
- *   tail    marker, record count, checksum, zero padding to a multiple of 512 bytes
+ *   tail    marker, record count, checksum
  *
  * Checksums are chained, so they detect corrupt, missing, duplicated, and reordered records. A
- * stream without a tail is rejected as truncated. The tail may be followed by the 32-byte digest
- * that etcd's tools append to saved snapshots.
+ * stream without a tail is rejected as truncated.
  */
 import {
   type Bytes,
@@ -27,8 +26,6 @@ const FORMAT = 1;
 const HEAD_BYTES = MAGIC.length + 4 + 4;
 const TAIL_MARK = 0xffffffff;
 const TAIL_BYTES = 4 + 6 + 4;
-const PADDED_TO = 512;
-const DIGEST_BYTES = 32;
 const CHUNK_BYTES = 32 * 1024;
 /**
  * Larger records are treated as corrupt. The parser only buffers bytes that it has received, so a
@@ -48,7 +45,6 @@ export function* encodeBackup(entries: Iterable<BackupEntry>): Generator<Bytes> 
   let waiting: Bytes[] = [head];
   let waitingBytes = head.length;
   let count = 0;
-  let total = 0;
   for (const entry of entries) {
     const record = encodeRecord(entry, crc);
     crc = getUint32(record, record.length - 4);
@@ -56,14 +52,12 @@ export function* encodeBackup(entries: Iterable<BackupEntry>): Generator<Bytes> 
     waiting.push(record);
     waitingBytes += record.length;
     if (waitingBytes >= CHUNK_BYTES) {
-      total += waitingBytes;
       yield* cut(concatBytes(...waiting));
       waiting = [];
       waitingBytes = 0;
     }
   }
-  const padding = new Uint8Array(paddingAfter(total + waitingBytes + TAIL_BYTES));
-  yield* cut(concatBytes(...waiting, encodeTail(count, crc), padding));
+  yield* cut(concatBytes(...waiting, encodeTail(count, crc)));
 }
 
 /** Yields the entries with `start <= key < end`. The table must not change during iteration. */
@@ -85,10 +79,6 @@ export function* readEntries(
     yield* page;
     from = concatBytes(last.key, Uint8Array.of(0));
   }
-}
-
-function paddingAfter(length: number): number {
-  return (PADDED_TO - (length % PADDED_TO)) % PADDED_TO;
 }
 
 function* cut(bytes: Bytes): Generator<Bytes> {
@@ -145,23 +135,17 @@ class Parser {
   #hasHead = false;
   #crc = 0;
   #count = 0;
-  #read = 0;
-  /** How many more bytes may follow the tail, or `undefined` until the tail is read. */
-  #trailing: { zeros: number; digest: number } | undefined;
+  #hasTail = false;
 
   push(chunk: Bytes): BackupEntry[] {
-    this.#read += chunk.length;
-    if (this.#trailing) {
-      this.#skip(chunk);
-      return [];
-    }
     this.#gather(chunk);
     const entries: BackupEntry[] = [];
     if (this.#gathered < this.#wanted) return entries;
     this.#rest = this.#pieces.length === 1 ? this.#pieces[0]! : concatBytes(...this.#pieces);
     if (this.#hasHead || this.#readHead()) {
-      while (!this.#trailing && this.#readNext(entries));
+      while (!this.#hasTail && this.#readNext(entries));
     }
+    if (this.#hasTail && this.#rest.length > 0) throw damaged('extra bytes at the end');
     this.#pieces = [this.#rest];
     this.#gathered = this.#rest.length;
     return entries;
@@ -181,7 +165,7 @@ class Parser {
   }
 
   finish(): void {
-    if (!this.#trailing || this.#trailing.zeros > 0) {
+    if (!this.#hasTail) {
       throw new HoldfastError(
         'corrupt',
         'The backup is incomplete. Copy it again, or use a different backup.',
@@ -242,21 +226,9 @@ class Parser {
     const sum = crc32c(rest.subarray(0, 10), this.#crc);
     if (getUint32(rest, 10) !== sum || getUint48(rest, 4) !== this.#count)
       throw damaged('invalid footer');
-    const after = rest.subarray(TAIL_BYTES);
-    this.#trailing = { zeros: paddingAfter(this.#read - after.length), digest: DIGEST_BYTES };
-    this.#rest = new Uint8Array(0);
-    this.#skip(after);
+    this.#hasTail = true;
+    this.#rest = rest.subarray(TAIL_BYTES);
     return false;
-  }
-
-  #skip(bytes: Bytes): void {
-    const left = this.#trailing!;
-    for (const byte of bytes) {
-      if (left.zeros > 0) {
-        if (byte !== 0) throw damaged('invalid padding');
-        left.zeros--;
-      } else if (left.digest-- === 0) throw damaged('extra bytes at the end');
-    }
   }
 }
 

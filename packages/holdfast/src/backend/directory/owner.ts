@@ -14,7 +14,6 @@ import { readProgressFile } from '../../storage/file/progress-file.ts';
 import type { FileStore } from '../../storage/file/store.ts';
 import type { EpochRequest, Status } from '../contract.ts';
 import { LocalBackend } from '../local/backend.ts';
-import { LOCKS_FORMAT } from './format.ts';
 import type { DirectorySettings } from './options.ts';
 import { endOrphanedSessions } from './processes.ts';
 import {
@@ -27,12 +26,8 @@ import {
 import { readBackupRows } from './rows.ts';
 import { serveGuest } from './serve-guest.ts';
 import { DurableStore, USUAL_REQUEST_BYTES } from './store.ts';
+import { STORED_TOKENS } from './tokens.ts';
 
-const FILE_SIZES = {
-  requestBytesMax: USUAL_REQUEST_BYTES,
-  segmentBytesMax: 2 ** 21,
-  checkpointEveryBytes: 2 ** 23,
-};
 /**
  * How long startup waits for the first sweep for dead processes. A sweep can take many seconds on
  * an overloaded machine, and guests would replace an owner that took that long to respond.
@@ -51,8 +46,12 @@ export async function becomeOwner(
   settings: DirectorySettings,
   unresponsiveSocket?: string,
 ): Promise<Membership> {
-  const options = { ...FILE_SIZES, ...settings, format: LOCKS_FORMAT, unresponsiveSocket };
-  const { store: files, socket } = await openStore(path, { ...options, role: 'shared' });
+  const { store: files, socket } = await openStore(path, {
+    ...settings,
+    requestBytesMax: USUAL_REQUEST_BYTES,
+    tokens: STORED_TOKENS,
+    unresponsiveSocket,
+  });
   try {
     const owner = await start(path, files, settings);
     socket.serve((guest) => serveGuest(guest, owner));
@@ -160,11 +159,11 @@ class OwnerBackend extends LocalBackend {
   async *backup(): AsyncIterable<string> {
     const snapshot = this.#files.snapshot();
     // The snapshot pins deleted rows in memory even if its reader stalls, so cap the growth.
-    const bytesMax = this.#files.size().inUseBytes + this.#quotaBytes;
+    const bytesMax = this.#files.usedBytes + this.#quotaBytes;
     let isReleased = false;
     let cancel = (): void => {};
     const checkMemory = (): void => {
-      isReleased = this.#files.size().inUseBytes > bytesMax;
+      isReleased = this.#files.usedBytes > bytesMax;
       if (isReleased) snapshot.release();
       else cancel = backgroundClock.wakeAt(backgroundClock.now() + SWEEP_EVERY_MS, checkMemory);
     };

@@ -11,7 +11,6 @@ import {
   temporaryDirectory,
   versions,
 } from '../../../../../test/support/directory.ts';
-import { openFileKv } from '../../../../etcd/src/kv/file/kv.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -134,25 +133,7 @@ test('jobs that take one lock and exit never leave more than 2 MB, and no rows',
     const sizes = readdirSync(path).map((name) => lstatSync(join(path, name)).size);
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2e6);
   }
-  expect(await verifyStore(path)).toMatchObject({ format: 'locks', records: 2 });
-});
-
-test('each format refuses the directory and the backup of the other, and changes nothing', async () => {
-  const [shared, served] = [temporaryDirectory(), temporaryDirectory()];
-  const [backend, kv] = [await member(shared), await openFileKv(served)];
-  const backups = [await buffer(backend.backup()), await buffer(kv.operator.backup())] as const;
-  await expect(member(served)).rejects.toMatchObject({ code: 'unsupported' });
-  await Promise.all([backend.close(), kv.close()]);
-  const files = () =>
-    [shared, served].flatMap((path) =>
-      ['.', ...readdirSync(path)].map((name) => [name, lstatSync(join(path, name)).ctimeMs]),
-    );
-  const before = files();
-  await expect(member(served)).rejects.toThrow('connect to its etcd:// URL');
-  await expect(openFileKv(shared)).rejects.toThrow('Connect to the directory itself');
-  await expect(restore([backups[0]], served)).rejects.toMatchObject({ code: 'unsupported' });
-  await expect(restore([backups[1]], shared)).rejects.toMatchObject({ code: 'unsupported' });
-  expect(files()).toEqual(before);
+  expect(await verifyStore(path)).toMatchObject({ records: 2 });
 });
 
 test.each(['restore', 'copy'])(

@@ -179,8 +179,8 @@ export class DurableStore extends Rows implements LocalStore {
 
   get #isOverQuota(): boolean {
     const { quotaBytes } = this.#settings;
-    // `inUseBytes` is cheaper to check, but includes deleted rows that a snapshot still pins.
-    return this.#files.size().inUseBytes > quotaBytes && this.bytes > quotaBytes;
+    // `usedBytes` is cheaper to check, but includes deleted rows that a snapshot still pins.
+    return this.#files.usedBytes > quotaBytes && this.bytes > quotaBytes;
   }
 }
 

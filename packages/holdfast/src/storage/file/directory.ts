@@ -81,7 +81,7 @@ export function checkFileSystem(path: string, allowFuse: boolean, type?: number)
   throw new HoldfastError(
     'unsupported',
     `${path} is on ${name}, so a process on another machine could use the store undetected. ` +
-      'Put the store on a local disk, and use "holdfast server run" if other machines need access.' +
+      'Put the store on a local disk, and use PostgreSQL, Redis, or etcd if other machines need the locks.' +
       (shared ? '' : ' If you know that this file system is local, set allowFuse.'),
   );
 }

@@ -1,5 +1,5 @@
 /**
- * Reserves disk space ahead of time, so that deletes, compactions, and checkpoints still work on a
+ * Reserves disk space ahead of time, so that deletes and checkpoints still work on a
  * full disk. We keep enough room in the journal for the next batch, and enough in the checkpoint
  * files for the table after that batch.
  */
@@ -7,9 +7,10 @@ import type { Clock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { isNoSpace, isOutOfResources } from './errors.ts';
+import { BATCH_BYTES } from './journal/batch.ts';
 import type { Journal } from './journal/journal.ts';
 
-/** How much the table can grow per byte changed, counting the value and its past versions. */
+/** How much the table can grow per byte changed, because one change can add several rows. */
 const GROWTH_FACTOR = 3;
 /** Maximum extra space to reserve in one step, because writes have to wait for it. */
 const GROWTH_STEP_BYTES = 2 ** 25;
@@ -28,7 +29,6 @@ export interface DiskReserveOptions {
   readonly table: OrderedTable;
   readonly journal: Journal;
   readonly checkpoints: Checkpoints;
-  readonly batchBytes: number;
   readonly requestBytesMax: number;
 }
 
@@ -44,7 +44,7 @@ export class DiskReserve {
 
   constructor(options: DiskReserveOptions) {
     this.#options = options;
-    this.#journalBytes = batchBytesMax(options.batchBytes, options.requestBytesMax);
+    this.#journalBytes = batchBytesMax(options.requestBytesMax);
     this.#requestBytes = options.requestBytesMax;
   }
 
@@ -54,7 +54,7 @@ export class DiskReserve {
   }
 
   get #batchBytesMax(): number {
-    return batchBytesMax(this.#options.batchBytes, this.#requestBytes);
+    return batchBytesMax(this.#requestBytes);
   }
 
   /**
@@ -112,9 +112,7 @@ export class DiskReserve {
     const { checkpoints, table } = this.#options;
     const least = table.recordBytes + GROWTH_FACTOR * this.#batchBytesMax;
     const usual =
-      least +
-      Math.ceil(Math.min(table.recordBytes / 4, GROWTH_STEP_BYTES)) +
-      this.#options.batchBytes;
+      least + Math.ceil(Math.min(table.recordBytes / 4, GROWTH_STEP_BYTES)) + BATCH_BYTES;
     return (
       (await this.#succeeds(checkpoints.reserve(usual))) ||
       (await this.#succeeds(checkpoints.reserve(least)))
@@ -135,11 +133,11 @@ export class DiskReserve {
 }
 
 /** Returns the largest possible batch size, which is a full batch plus one more request. */
-function batchBytesMax(batchBytes: number, requestBytes: number): number {
-  return Math.ceil((1 + OVERHEAD_PART) * batchBytes + 1.25 * requestBytes);
+function batchBytesMax(requestBytes: number): number {
+  return Math.ceil((1 + OVERHEAD_PART) * BATCH_BYTES + 1.25 * requestBytes);
 }
 
 /** Sizes the first journal segment to fit any batch while keeping lightly used stores small. */
-export function firstSegmentBytes(batchBytes: number, requestBytesMax: number): number {
-  return Math.ceil((1.3 * batchBytesMax(batchBytes, requestBytesMax)) / batchBytes) * batchBytes;
+export function firstSegmentBytes(requestBytesMax: number): number {
+  return Math.ceil((1.3 * batchBytesMax(requestBytesMax)) / BATCH_BYTES) * BATCH_BYTES;
 }

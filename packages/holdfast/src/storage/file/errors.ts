@@ -2,7 +2,6 @@
 
 import { diskAdvice } from '../../base/node/disk-advice.ts';
 import { errorMessage, HoldfastError, type Outcome } from '../../model/errors.ts';
-import type { FormatName } from './format.ts';
 
 export function fencedOut(): HoldfastError {
   return new HoldfastError(
@@ -21,18 +20,6 @@ export function storeTooNew(found: number, known: number): HoldfastError {
     'unsupported',
     `The store uses format ${found}, but this version only reads formats up to ${known}. Upgrade Holdfast.`,
   );
-}
-
-const FORMAT_ADVICE: Readonly<Record<FormatName, string>> = {
-  server: 'belongs to "holdfast server run". Run the server on it and connect to its etcd:// URL',
-  locks: 'was created for processes to share without a server. Connect to the directory itself',
-};
-
-/** Throws `unsupported` if the store has a different format. */
-export function checkFormat(path: string, found: FormatName | undefined, wanted: FormatName): void {
-  if (found === undefined || found === wanted) return;
-  const text = `The store at ${path} ${FORMAT_ADVICE[found]}, or use another directory. Nothing was changed.`;
-  throw new HoldfastError('unsupported', text);
 }
 
 const KEEP =
@@ -79,7 +66,7 @@ export function tooLarge(bytes: number, quotaBytes: number): HoldfastError {
   return new HoldfastError(
     'no-space',
     `The store holds ${mib(bytes)} MiB, which exceeds its memory quota of ${mib(quotaBytes)} MiB. Raise ` +
-      'quotaBytes (--quota-bytes), or give the process more memory.',
+      'quotaBytes, or give the process more memory.',
   );
 }
 

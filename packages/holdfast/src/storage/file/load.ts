@@ -2,9 +2,8 @@
 
 import { OrderedTable } from '../table/ordered-table.ts';
 import { loadCheckpoint } from './checkpoint/format.ts';
-import { checkFormat, missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
+import { missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn } from './files.ts';
-import type { Format } from './format.ts';
 import { applyChanges } from './journal/changes.ts';
 import { type Recovered, recover } from './journal/recovery.ts';
 import { isOriginal, readDirectoryId, readProgressFile } from './progress-file.ts';
@@ -14,11 +13,8 @@ import { isOriginal, readDirectoryId, readProgressFile } from './progress-file.t
  */
 const QUOTA_SLACK = 1.25;
 const QUOTA_SLACK_BYTES = 2 ** 25;
-/**
- * Extra allowance for past revisions at startup. The log always retains the latest changes with
- * their old and new values, even if that exceeds its size limit.
- */
-const PAST_REVISIONS_BYTES_MAX = 2 ** 28;
+/** Extra allowance while loading, because the rest of the journal may delete enough data to fit. */
+const REPLAY_BYTES_MAX = 2 ** 28;
 
 export interface Loaded extends Recovered {
   readonly table: OrderedTable;
@@ -27,28 +23,23 @@ export interface Loaded extends Recovered {
 }
 
 /** Loads the store. A `quotaBytes` of 0 means no limit. */
-export async function loadStore(
-  directory: string,
-  { name, log }: Format,
-  quotaBytes = 0,
-): Promise<Loaded> {
+export async function loadStore(directory: string, quotaBytes = 0): Promise<Loaded> {
   const table = new OrderedTable();
   const limit = quotaBytes === 0 ? Infinity : QUOTA_SLACK * quotaBytes + QUOTA_SLACK_BYTES;
-  const ensureFits = (bytes: number, most = limit + PAST_REVISIONS_BYTES_MAX): void => {
+  const ensureFits = (bytes: number, most = limit + REPLAY_BYTES_MAX): void => {
     if (bytes > most) throw tooLarge(bytes, quotaBytes);
   };
   const newest = checkpointsIn(directory).at(-1);
   if (!newest) throw missingFile('the checkpoint');
   const start = await loadCheckpoint(directory, newest, table, ensureFits);
-  checkFormat(directory, start.format, name);
   const { directoryId } = start;
   const isForeign = directoryId !== 0 && directoryId !== readDirectoryId(directory);
   if (isForeign && isOriginal(directory)) throw mixedFiles(directory);
   const recovered = await recover(directory, start, (changes) => {
-    applyChanges(table, changes, log);
+    applyChanges(table, changes);
     ensureFits(table.usedBytes);
   });
-  ensureFits(table.usedBytes - (log?.bytes(table) ?? 0), limit);
+  ensureFits(table.usedBytes, limit);
   const known = readProgressFile(directory);
   const isOlder =
     known && (known.term > recovered.term || known.sequence > recovered.position.sequence);

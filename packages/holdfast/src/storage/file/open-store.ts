@@ -15,16 +15,10 @@ import { rewriteLastBatch, startWithoutJournal } from './journal/recovery.ts';
 import type { SyncThread } from './journal/sync-policy.ts';
 import { type Loaded, loadStore } from './load.ts';
 import { isOwned } from './owner.ts';
-import {
-  isOriginal,
-  NO_RECORD,
-  progressFileWrittenAtMs,
-  raiseProgressFile,
-  readProgressFile,
-  recordInode,
-} from './progress-file.ts';
+import { isOriginal, raiseProgressFile, readProgressFile, recordInode } from './progress-file.ts';
 import { FileStore } from './store.ts';
 import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
+import type { StoredTokens } from './tokens.ts';
 
 /** Lets tests reach every file state with little data. Real stores should use the defaults. */
 export interface StoreTestOptions {
@@ -36,18 +30,17 @@ export interface StoreTestOptions {
   readonly syncThread?: SyncThread | undefined;
 }
 
-export interface OpenStoreOptions extends OwnershipOptions, StoreTestOptions {
+export interface OpenStoreOptions extends Omit<OwnershipOptions, 'role'>, StoreTestOptions {
+  readonly tokens: StoredTokens;
   readonly quotaBytes: number;
   /** The request size that the store always has room for. Pass larger sizes to `commit`. */
   readonly requestBytesMax: number;
-  readonly segmentBytesMax?: number | undefined;
   /** The clock for starting a copied directory's new epoch. Ownership uses the system clock. */
   readonly clock?: Clock | undefined;
 }
 
 export interface OpenedStore {
   readonly store: FileStore;
-  readonly term: number;
   readonly socket: LocalSocket;
 }
 
@@ -55,11 +48,11 @@ export interface OpenedStore {
 const OWNERS_MAX = 8;
 
 export async function openStore(path: string, options: OpenStoreOptions): Promise<OpenedStore> {
-  const owned = await takeDirectory(path, options);
+  const owned = await takeDirectory(path, { ...options, role: 'shared' });
   const { directory, ownership, socket, areFormerOwnersGone } = owned;
   const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
   try {
-    return { store: await openOwned(owned, checkpoints, options), term: ownership.term, socket };
+    return { store: await openOwned(owned, checkpoints, options), socket };
   } catch (error) {
     await checkpoints.close();
     await owned.close();
@@ -80,7 +73,6 @@ async function openOwned(
   options: OpenStoreOptions,
 ): Promise<FileStore> {
   const { directory, ownership, areFormerOwnersGone } = owned;
-  const { format } = options;
   const takeLeftovers = async (): Promise<void> => {
     await checkpoints.adoptSpare();
     removeLeftovers(directory, ownership.term);
@@ -91,7 +83,7 @@ async function openOwned(
   if (!(await areFormerOwnersGone())) await takeLeftovers();
   if (!hasStore(directory)) {
     const start = startWithoutJournal(ownership.term, START);
-    await checkpoints.write(new OrderedTable(), { ...start, format: format.name });
+    await checkpoints.write(new OrderedTable(), start);
     await checkpoints.reserve(0);
   }
   const loaded = await load(owned, options);
@@ -100,19 +92,12 @@ async function openOwned(
   await takeLeftovers();
   await checkpoints.prepareSpare();
   // An empty store hasn't issued any tokens, so it doesn't need a new epoch.
-  const isCopy = !isOriginal(directory) && format.progress(loaded.table) !== undefined;
+  const isCopy = !isOriginal(directory) && options.tokens.readLast(loaded.table) !== undefined;
   if (isCopy) {
-    const known = {
-      ...NO_RECORD,
-      ...readProgressFile(directory),
-      atMs: progressFileWrittenAtMs(directory),
-    };
-    const { epochNumber, revision } = format.beginEpoch(
-      loaded.table,
-      known,
-      (options.clock ?? systemClock).wall(),
-    );
-    raiseProgressFile(directory, ownership.term, { epochNumber, revision });
+    const known = readProgressFile(directory)?.revision ?? 0;
+    const wallMs = (options.clock ?? systemClock).wall();
+    const revision = options.tokens.beginEpoch(loaded.table, known, wallMs);
+    raiseProgressFile(directory, ownership.term, { revision });
   }
   const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
   try {
@@ -141,10 +126,10 @@ async function openOwned(
  */
 async function load(
   { path, areFormerOwnersGone }: OwnedDirectory,
-  { format, quotaBytes }: OpenStoreOptions,
+  { quotaBytes }: OpenStoreOptions,
 ): Promise<Loaded> {
-  if (await areFormerOwnersGone()) return await loadStore(path, format, quotaBytes);
-  return await loadStore(path, format, quotaBytes).catch(() => loadStore(path, format, quotaBytes));
+  if (await areFormerOwnersGone()) return await loadStore(path, quotaBytes);
+  return await loadStore(path, quotaBytes).catch(() => loadStore(path, quotaBytes));
 }
 
 /**
@@ -156,25 +141,16 @@ async function load(
 async function openJournal(
   { path, directory, ownership, areFormerOwnersGone }: OwnedDirectory,
   { loaded, checkpoints, isCopy }: JournalContext,
-  {
-    requestBytesMax,
-    format,
-    segmentBytesMax,
-    segmentBytes = firstSegmentBytes(format.batchBytes, requestBytesMax),
-    role = 'exclusive',
-  }: OpenStoreOptions,
+  { requestBytesMax, segmentBytes = firstSegmentBytes(requestBytesMax) }: OpenStoreOptions,
 ): Promise<Journal> {
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();
-  const isShared = role !== 'exclusive';
   const options = {
     path,
     directory,
     ownership,
     salt,
     segmentBytes,
-    segmentBytesMax,
-    isShared,
     areFormerOwnersGone,
   };
   const segments = segmentsIn(directory);
@@ -188,7 +164,7 @@ async function openJournal(
     if (!isNoSpace(error) || !old) throw error;
   }
   const start = startWithoutJournal(ownership.term, position);
-  await checkpoints.write(table, { ...start, format: format.name });
+  await checkpoints.write(table, start);
   const journal = await Journal.open(options, position, old);
   // If this fails, the next checkpoint retries it.
   await journal.removeBefore(start.segment).catch(() => {});

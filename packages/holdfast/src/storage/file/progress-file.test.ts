@@ -15,11 +15,10 @@ test('an owner that is stopped while it creates the record does not erase that o
   try {
     // The first owner has created its draft and not written to it yet.
     vi.mocked(directories.setPermissions).mockImplementationOnce(() => {
-      raiseProgressFile(directory, 2, { epochNumber: 3, term: 2, sequence: 7 });
+      raiseProgressFile(directory, 2, { term: 2, sequence: 7 });
     });
-    raiseProgressFile(directory, 1, { epochNumber: 1, term: 1, sequence: 9 });
+    raiseProgressFile(directory, 1, { term: 1, sequence: 9 });
     expect(readProgressFile(directory)).toEqual({
-      epochNumber: 3,
       term: 2,
       sequence: 9,
       revision: 0,

@@ -22,10 +22,9 @@ import {
 } from '../../base/node/directories.ts';
 import { fileIdentity } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { EPOCH_NUMBER_MAX } from '../../model/new-epoch.ts';
 import { damagedFile } from './errors.ts';
 
-/** This name is part of the on-disk format, and so is the word "epoch" that starts each line. */
+/** This name is part of the on-disk format. */
 export const PROGRESS_FILE = 'epoch';
 /** All lines fit into one sector, which a disk writes atomically. */
 const LINES = 5;
@@ -34,8 +33,6 @@ const INODE_LINE = /^file ([0-9]+) *$/;
 const INODE_LINE_LENGTH = 32;
 
 export interface ProgressRecord {
-  /** The highest epoch number this directory has seen. */
-  readonly epochNumber: number;
   /** The term of the newest owner that may have served a request. */
   readonly term: number;
   /** The sequence number of an acknowledged batch. It lags by up to about a second. */
@@ -47,9 +44,9 @@ export interface ProgressRecord {
   readonly revision: number;
 }
 
-export const NO_RECORD: ProgressRecord = { epochNumber: 0, term: 0, sequence: 0, revision: 0 };
+export const NO_RECORD: ProgressRecord = { term: 0, sequence: 0, revision: 0 };
 
-const LINE = /^(epoch (\d{1,5}) owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
+const LINE = /^(owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
 
 export function readProgressFile(directory: string): ProgressRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
@@ -99,18 +96,12 @@ export function settleDirectoryId(directory: string): void {
   unlessMissing(() => withFile(join(directory, PROGRESS_FILE), 'r+', () => {}));
 }
 
-/** Returns when the file was last written, or 0 if it doesn't exist. */
-export function progressFileWrittenAtMs(directory: string): number {
-  return statSync(join(directory, PROGRESS_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
-}
-
 function parseLine(line: string): ProgressRecord {
-  const [, text = '', epochNumber, term, sequence, revision, sum] = LINE.exec(line) ?? [];
-  if (text === '' || Number(epochNumber) > EPOCH_NUMBER_MAX || crc32c(utf8(text)) !== Number(sum)) {
+  const [, text = '', term, sequence, revision, sum] = LINE.exec(line) ?? [];
+  if (text === '' || crc32c(utf8(text)) !== Number(sum)) {
     throw damagedFile(PROGRESS_FILE);
   }
   return {
-    epochNumber: Number(epochNumber),
     term: Number(term),
     sequence: Number(sequence),
     revision: Number(revision),
@@ -119,15 +110,14 @@ function parseLine(line: string): ProgressRecord {
 
 function highest(a: ProgressRecord, b: Partial<ProgressRecord>): ProgressRecord {
   return {
-    epochNumber: Math.max(a.epochNumber, b.epochNumber ?? 0),
     term: Math.max(a.term, b.term ?? 0),
     sequence: Math.max(a.sequence, b.sequence ?? 0),
     revision: Math.max(a.revision, b.revision ?? 0),
   };
 }
 
-function formatLine({ epochNumber, term, sequence, revision }: ProgressRecord): string {
-  const text = `epoch ${epochNumber} owner ${term} batch ${sequence} revision ${revision}`;
+function formatLine({ term, sequence, revision }: ProgressRecord): string {
+  const text = `owner ${term} batch ${sequence} revision ${revision}`;
   return `${`${text} ${crc32c(utf8(text))}`.padEnd(LINE_LENGTH - 1)}\n`;
 }
 

@@ -2,9 +2,8 @@
  * Restores a store from a backup's table, replacing the old store with a single atomic rename.
  *
  * New tokens will be higher than every token in the backup, every token recorded in this directory,
- * the clock, and `above`. The new epoch number and revision are recorded before the rename.
+ * the clock, and `above`. The new revision is recorded before the rename.
  */
-import { EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -13,21 +12,20 @@ import type { Token } from '../../model/token.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
 import { removeSegmentsBefore } from './files.ts';
-import type { Format } from './format.ts';
 import { startWithoutJournal } from './journal/recovery.ts';
 import {
   NO_RECORD,
   type ProgressRecord,
-  progressFileWrittenAtMs,
   raiseProgressFile,
   readProgressFile,
   recordInode,
   removeProgressFile,
 } from './progress-file.ts';
 import { takeDirectory } from './take-directory.ts';
+import type { StoredTokens } from './tokens.ts';
 
 export interface RestoreOptions {
-  readonly format: Format;
+  readonly tokens: StoredTokens;
   /**
    * A floor for new tokens. Set it if the old store's tokens were ahead of this machine's clock.
    */
@@ -37,8 +35,7 @@ export interface RestoreOptions {
 }
 
 export interface Restored {
-  readonly epochNumber: number;
-  /** The new epoch's first revision. All earlier revisions are treated as compacted. */
+  /** All new tokens are higher than this. */
   readonly revision: number;
   readonly records: number;
 }
@@ -47,29 +44,24 @@ export interface Restored {
 export async function restoreTable(
   table: OrderedTable,
   path: string,
-  { format, above = 0, allowFuse, clock = systemClock }: RestoreOptions,
+  { tokens, above = 0, allowFuse, clock = systemClock }: RestoreOptions,
 ): Promise<Restored> {
   checkRaise(0, above);
-  const records = table.count(EMPTY, undefined);
-  const owned = await takeDirectory(path, { format, allowFuse, isReplaced: true });
+  const records = table.recordCount;
+  const owned = await takeDirectory(path, { role: 'exclusive', allowFuse, isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
     const known = knownProgress(directory, above);
-    const revision = Math.max(known.revision, above);
-    const highest = { ...known, revision, atMs: progressFileWrittenAtMs(directory) };
-    const next = format.beginEpoch(table, highest, clock.wall());
+    const revision = tokens.beginEpoch(table, Math.max(known.revision, above), clock.wall());
     const { term } = ownership;
-    raiseProgressFile(directory, term, {
-      epochNumber: next.epochNumber,
-      revision: next.revision,
-    });
+    raiseProgressFile(directory, term, { revision });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
     const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
-    await checkpoints.write(table, { ...start, format: format.name });
+    await checkpoints.write(table, start);
     await checkpoints.close();
     recordInode(directory);
     await removeSegmentsBefore(directory, start.segment);
-    return { epochNumber: next.epochNumber, revision: next.revision, records };
+    return { revision, records };
   } finally {
     await owned.close();
   }

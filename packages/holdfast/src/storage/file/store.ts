@@ -12,13 +12,12 @@ import type { Clock } from '../../base/clock.ts';
 import { backendClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
 import { storeStoppedError } from '../stopped.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
-import type { Snapshot, Store, Table, TableReader } from '../table.ts';
+import type { Snapshot, Table } from '../table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
 import { DiskReserve } from './disk-reserve.ts';
 import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
-import type { Format } from './format.ts';
-import { Batch, type PendingCommit } from './journal/batch.ts';
+import { BATCH_BYTES, Batch, type PendingCommit } from './journal/batch.ts';
 import type { Position } from './journal/format.ts';
 import type { Journal } from './journal/journal.ts';
 import type { JournalStart } from './journal/recovery.ts';
@@ -26,9 +25,10 @@ import { SyncPolicy, type SyncThread } from './journal/sync-policy.ts';
 import { isOwned } from './owner.ts';
 import { type ProgressRecord, raiseProgressFile } from './progress-file.ts';
 import type { OwnedDirectory } from './take-directory.ts';
+import type { StoredTokens } from './tokens.ts';
 
 /** Checkpoint once the journal grows by this much or by `CHECKPOINT_PART`, whichever is larger. */
-const CHECKPOINT_BYTES = 2 ** 25;
+const CHECKPOINT_BYTES = 2 ** 23;
 /**
  * A fraction of the table's size. Beyond this, replaying a journal of small changes would take
  * longer than loading the table.
@@ -56,7 +56,7 @@ const PROGRESS_FILE_LAG_MS = 1_000;
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions extends OwnedDirectory {
-  readonly format: Format;
+  readonly tokens: StoredTokens;
   readonly clock: Clock;
   readonly table: OrderedTable;
   readonly journal: Journal;
@@ -69,7 +69,7 @@ export interface FileStoreOptions extends OwnedDirectory {
   readonly syncThread?: SyncThread | undefined;
 }
 
-export class FileStore implements Store {
+export class FileStore {
   readonly #options: FileStoreOptions;
   readonly #syncPolicy: SyncPolicy;
   readonly #reserve: DiskReserve;
@@ -92,9 +92,7 @@ export class FileStore implements Store {
   #checkpointedBytes: number;
   /** Above this memory usage, commits wait for the checkpoint to write its next chunk. */
   #usedBytesMax = Number.POSITIVE_INFINITY;
-  #dataVersion = 0;
   #failure: HoldfastError | undefined;
-  #isClosingSoon = false;
   #closing: Promise<void> | undefined;
   #idle: (() => void) | undefined;
   /** The last batch that was acknowledged. */
@@ -105,19 +103,14 @@ export class FileStore implements Store {
   constructor(options: FileStoreOptions) {
     this.#options = options;
     this.#syncPolicy = new SyncPolicy(options.clock, options.syncThread);
-    this.#reserve = new DiskReserve({ ...options, batchBytes: options.format.batchBytes });
+    this.#reserve = new DiskReserve(options);
     this.#checkpointedBytes = -options.olderJournalBytes;
     this.#acknowledged = options.journal.position;
     // Previous owners may have left a long journal.
     this.#checkpointIfDue();
   }
 
-  /** The table's durable state. Throws if another process has taken over. */
-  get committed(): TableReader {
-    this.ensureReadable();
-    return this.#durable;
-  }
-
+  /** The table as of the last durable batch. */
   get #durable(): OrderedTable {
     return (this.#inFlight ?? this.#open)?.before.materialize() ?? this.#options.table;
   }
@@ -136,33 +129,42 @@ export class FileStore implements Store {
     }
   }
 
-  get dataVersion(): number {
-    return this.#dataVersion;
-  }
-
+  /** Whether the batch is large enough that the commit's callback should return soon. */
   get isBatchFull(): boolean {
-    return (this.#open?.length ?? 0) >= this.#options.format.batchBytes;
+    return (this.#open?.length ?? 0) >= BATCH_BYTES;
   }
 
+  /** Whether the disk is full and the store's reserved space is running low. */
   get isDiskReserveLow(): boolean {
     return this.#reserve.isLow;
   }
 
+  /** Whether the disk is full and there's only enough reserved space for deletes. */
   get isDiskFull(): boolean {
     return this.#reserve.isExhausted;
   }
 
-  size(): { readonly totalBytes: number; readonly inUseBytes: number } {
-    const { usedBytes, allocatedBytes } = this.#options.table;
-    return { totalBytes: allocatedBytes, inUseBytes: usedBytes };
+  /** The table's size in memory, including deleted records that a snapshot still pins. */
+  get usedBytes(): number {
+    return this.#options.table.usedBytes;
   }
 
+  /** Takes a snapshot that includes exactly the durable commits, in microseconds at any size. */
   snapshot(): Snapshot {
     this.ensureReadable();
     return this.#durable.snapshot();
   }
 
-  /** Reserves disk space for `requestBytes` first. If that fails, `callback` sees `isDiskFull`. */
+  /**
+   * Runs `callback` on the table as an atomic commit, and resolves once the commit is durable.
+   * `callback` sees all earlier commits, durable or not. Don't call `commit` again until `callback`
+   * has started. Disk space for `requestBytes` is reserved first, and if that fails, `callback` sees
+   * `isDiskFull`.
+   *
+   * If a commit fails, this call and all later calls reject, and the commit may or may not be
+   * durable. An exception from `callback` also counts as a failure. `callback` is expected to
+   * validate before it changes anything, so an exception indicates a bug.
+   */
   commit<T>(callback: (table: Table) => T, requestBytes = 0): Promise<T> {
     if (this.#failure) return Promise.reject(withOutcome(this.#failure, 'rejected'));
     if (this.#closing) return Promise.reject(backendClosed());
@@ -184,16 +186,6 @@ export class FileStore implements Store {
     raiseProgressFile(directory, ownership.term, reached, options);
   }
 
-  /** Checkpoints while still accepting commits, so the next startup has little to replay. */
-  async prepareClose(): Promise<void> {
-    await this.#checkpointing;
-    if (this.#failure || this.#closing) return;
-    this.#isClosingSoon = true;
-    if (this.#inFlight) await this.#writing;
-    else this.#checkpointIfDue();
-    await this.#checkpointing;
-  }
-
   close(): Promise<void> {
     this.#closing ??= this.#close().finally(() => this.#options.close());
     return this.#closing;
@@ -213,8 +205,7 @@ export class FileStore implements Store {
     await this.#writing;
     await this.#reserving;
     await this.#checkpointing;
-    this.#isClosingSoon = true;
-    if (isSmall && !this.#failure) this.#checkpointIfDue();
+    if (isSmall && !this.#failure) this.#checkpointIfDue(CLOSING_PART);
     await this.#checkpointing;
     await checkpoints.close();
     this.#cancelProgressFileUpdate?.();
@@ -266,7 +257,7 @@ export class FileStore implements Store {
     const { table } = this.#options;
     if (this.isBatchFull) return;
     this.#waiting = undefined;
-    this.#open ??= new Batch(table, this.#options.format.log, this.#spareBuffer);
+    this.#open ??= new Batch(table, this.#spareBuffer);
     this.#spareBuffer = undefined;
     // Readers can run during a thread pool sync, and they need the state from before this batch.
     // That state is cheapest to materialize now, before the first change.
@@ -358,7 +349,6 @@ export class FileStore implements Store {
     this.#inFlight = undefined;
     this.#spareBuffer ??= batch.reusable;
     batch.before.release();
-    this.#dataVersion++;
     for (const commit of batch.commits) commit.resolve();
     this.#acknowledged = this.#options.journal.position;
     this.#scheduleProgressFileUpdate();
@@ -379,13 +369,13 @@ export class FileStore implements Store {
   }
 
   /** Don't call this with a batch in flight, since the journal must match the durable table. */
-  #checkpointIfDue(): void {
+  #checkpointIfDue(part = 1): void {
     const { journal } = this.#options;
     // Hold off while the spare file is growing, or the checkpoint would pin records as it waits.
     const mustWait = this.#options.checkpoints.isFilling && !this.#closing;
     if (this.#checkpointing || mustWait) return;
     const grownBytes = journal.writtenBytes - this.#checkpointedBytes;
-    if (grownBytes < (this.#isClosingSoon ? CLOSING_PART : 1) * this.#checkpointDistance) return;
+    if (grownBytes < part * this.#checkpointDistance) return;
     const { position, segment } = journal;
     this.#checkpointing = this.#writeCheckpoint(this.#durable.snapshot(), { position, segment })
       .catch((error) => this.#warnOfCheckpoint(error))
@@ -423,7 +413,7 @@ export class FileStore implements Store {
     };
     pace(0);
     try {
-      await checkpoints.write(table, { ...start, format: this.#options.format.name }, pace);
+      await checkpoints.write(table, start, pace);
     } finally {
       table.release();
       this.#usedBytesMax = Number.POSITIVE_INFINITY;
@@ -465,8 +455,8 @@ export class FileStore implements Store {
    */
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
     try {
-      const { format, table } = this.#options;
-      const revision = format.progress(table)?.revision ?? 0;
+      const { tokens, table } = this.#options;
+      const revision = tokens.readLast(table) ?? 0;
       this.record({ sequence, revision }, options);
     } catch {
       // The data is safe. This only weakens stale file detection until the next update.

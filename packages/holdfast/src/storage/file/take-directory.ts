@@ -16,10 +16,8 @@ import {
 } from '../../base/node/local-socket.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { readFormatName } from './checkpoint/format.ts';
 import { type DirectoryOptions, ensureNotRoot, prepareDirectory } from './directory.ts';
-import { checkFormat, openingFailed, ownedElsewhere } from './errors.ts';
-import type { Format } from './format.ts';
+import { openingFailed, ownedElsewhere } from './errors.ts';
 import {
   forgetEndedOwners,
   nextTerm,
@@ -55,9 +53,11 @@ export interface OwnedDirectory {
 }
 
 export interface OwnershipOptions extends DirectoryOptions {
-  readonly format: Format;
-  /** A `shared` owner serves guests, and can be replaced if it becomes unresponsive. */
-  readonly role?: 'exclusive' | 'shared' | undefined;
+  /**
+   * A `shared` owner serves guests, and can be replaced if it becomes unresponsive. A restore is
+   * `exclusive`, so it can't be replaced while it's alive.
+   */
+  readonly role: 'exclusive' | 'shared';
   /** The socket of an unresponsive shared owner to take over from. */
   readonly unresponsiveSocket?: string | undefined;
 }
@@ -73,13 +73,12 @@ export async function takeDirectory(
 ): Promise<OwnedDirectory> {
   try {
     prepareDirectory(directory, options);
-    checkFormat(directory, readFormatName(directory), options.format.name);
     const term = nextTerm(directory);
     const former = ownerOf(directory);
     if (former) await ensureReplaceable(directory, former, options.unresponsiveSocket);
     ensureNotRoot(directory);
     settleDirectoryId(directory);
-    return await takeOver(directory, term, options.role ?? 'exclusive');
+    return await takeOver(directory, term, options.role);
   } catch (error) {
     throw openingFailed(directory, error);
   }

@@ -2,7 +2,6 @@ import fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { type Bytes, binaryString, fromBinaryString, text, utf8 } from '../../base/bytes.ts';
 import { seededRandom } from '../../base/random.ts';
-import type { TableReader } from '../table.ts';
 import { OrderedTable } from './ordered-table.ts';
 import { RecordHeap } from './record-heap.ts';
 
@@ -17,10 +16,6 @@ class PlainTable {
       .sort();
   }
 
-  removeRange(start: Bytes, end: Bytes): void {
-    for (const name of this.names(start, end)) this.values.delete(name);
-  }
-
   copy(): PlainTable {
     const copy = new PlainTable();
     for (const [name, value] of this.values) copy.values.set(name, value);
@@ -30,7 +25,7 @@ class PlainTable {
 
 const FIRST = new Uint8Array(0);
 
-function expectSame(table: TableReader, plain: PlainTable): void {
+function expectSame(table: OrderedTable, plain: PlainTable): void {
   const seen: string[] = [];
   const different: string[] = [];
   table.scan(FIRST, undefined, (key, value) => {
@@ -43,21 +38,20 @@ function expectSame(table: TableReader, plain: PlainTable): void {
   });
   expect(different).toEqual([]);
   expect(seen).toEqual(plain.names(FIRST, undefined));
-  expect(table.count(FIRST, undefined)).toBe(seen.length);
+  expect(table.recordCount).toBe(seen.length);
 }
 
 const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 5 });
 const change = fc.oneof(
   { weight: 6, arbitrary: fc.tuple(fc.constant('put' as const), key, fc.integer({ max: 700 })) },
   { weight: 2, arbitrary: fc.tuple(fc.constant('remove' as const), key, fc.constant(0)) },
-  { weight: 1, arbitrary: fc.tuple(fc.constant('cut' as const), key, fc.integer({ max: 5 })) },
   { weight: 1, arbitrary: fc.tuple(fc.constant('snapshot' as const), key, fc.constant(0)) },
   { weight: 1, arbitrary: fc.tuple(fc.constant('release' as const), key, fc.constant(0)) },
 );
 
 function write(
   [table, plain]: [OrderedTable, PlainTable],
-  type: 'put' | 'remove' | 'cut',
+  type: 'put' | 'remove',
   at: Bytes,
   size: number,
 ): void {
@@ -65,13 +59,9 @@ function write(
     const value = new Uint8Array(Math.abs(size) % 700).fill(size & 0xff);
     table.put(at, value);
     plain.values.set(binaryString(at), value);
-  } else if (type === 'remove') {
+  } else {
     table.remove(at);
     plain.values.delete(binaryString(at));
-  } else {
-    const end = Uint8Array.of(at[0]! + (Math.abs(size) % 3));
-    table.removeRange(at, end);
-    plain.removeRange(at, end);
   }
 }
 
@@ -106,7 +96,7 @@ describe('the ordered table', () => {
         const table = new OrderedTable();
         const plain = new PlainTable();
         const savepoints = [{ savepoint: table.savepoint(), earlier: plain.copy() }];
-        const snapshots: [TableReader, PlainTable][] = [];
+        const snapshots: [OrderedTable, PlainTable][] = [];
         for (const [type, at, size] of changes) {
           if (type === 'snapshot') {
             savepoints.push({ savepoint: table.savepoint(), earlier: plain.copy() });
@@ -143,7 +133,7 @@ describe('the ordered table', () => {
     other.release();
   });
 
-  test('stays the same while records are moved together, with ranges read both ways', () => {
+  test('stays the same while records are moved together', () => {
     const random = seededRandom(7);
     const table = new OrderedTable();
     const plain = new PlainTable();
@@ -161,18 +151,6 @@ describe('the ordered table', () => {
     expect(moved).toBeGreaterThan(0);
     expect(table.allocatedBytes).toBeLessThan(full / 4);
     expectSame(table, plain);
-    const backwards: string[] = [];
-    table.scan(
-      utf8(names[500]!),
-      utf8(names[900]!),
-      (at) => {
-        backwards.push(text(at));
-        return true;
-      },
-      { reverse: true, borrow: true },
-    );
-    expect(backwards).toEqual(names.slice(500, 900).reverse());
-    expect(table.count(utf8(names[500]!), utf8(names[900]!))).toBe(400);
   });
 
   test('finds its smallest keys at the same cost in a large table while they come and go', () => {
@@ -221,7 +199,7 @@ describe('the ordered table', () => {
       const random = seededRandom(seed);
       const table = new OrderedTable();
       const plain = new PlainTable();
-      const snapshots: [TableReader, PlainTable][] = [];
+      const snapshots: [OrderedTable, PlainTable][] = [];
       const prefixes = ['kmmmm', 'kmmmm', 'kmmmn', 'kmmz', 'kma', 'kz'];
       for (let round = 0; round < 18; round++) {
         const prefix = prefixes[random.integer(0, Math.min(1 + round / 3, 6) | 0)];
@@ -233,8 +211,7 @@ describe('the ordered table', () => {
           keyOf(random.integer(0, 30_000) * (round % 2)),
           keyOf(random.integer(0, 60_000)),
         ];
-        table.removeRange(start, end);
-        plain.removeRange(start, end);
+        for (const name of plain.names(start, end)) write([table, plain], 'remove', utf8(name), 0);
         snapshots.push([table.snapshot(), plain.copy()]);
       }
       for (const [snapshot, earlier] of snapshots) {
@@ -254,10 +231,10 @@ describe('the ordered table', () => {
     // There are about 300 blocks, and one read of each for every change would be 6 million.
     expect(reads.mock.calls.length).toBeLessThan(200_000);
     reads.mockRestore();
-    expect(table.count(FIRST, undefined)).toBe(70_000);
+    expect(table.recordCount).toBe(70_000);
   });
 
-  test('counts the keys of any interval, also where blocks meet', () => {
+  test('scans the keys of any interval, even where blocks meet', () => {
     const random = seededRandom(5);
     const table = new OrderedTable();
     for (let i = 0; i < 2_000; i += 2) table.put(utf8(`k/${10_000 + i}`), FIRST);
@@ -265,7 +242,8 @@ describe('the ordered table', () => {
     for (let i = 0; i < 4_000; i++) {
       const start = random.integer(0, 2_002);
       const end = start + random.integer(0, 4);
-      const count = table.count(utf8(`k/${10_000 + start}`), utf8(`k/${10_000 + end}`));
+      let count = 0;
+      table.scan(utf8(`k/${10_000 + start}`), utf8(`k/${10_000 + end}`), () => ++count > 0);
       const even = (below: number): number => Math.min(1_000, Math.ceil(below / 2));
       if (count !== even(end) - even(start)) wrong.push(`${start} to ${end}: ${count}`);
     }

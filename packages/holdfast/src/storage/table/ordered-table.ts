@@ -1,5 +1,5 @@
 /**
- * The in-memory ordered table behind every embedded store. Keys are partitioned by their first
+ * The in-memory ordered table behind a directory's store. Keys are partitioned by their first
  * byte, with one sorted index per partition. Records live outside the JavaScript heap, and
  * snapshots take microseconds.
  */
@@ -41,6 +41,10 @@ export class OrderedTable implements Table {
     return bytes;
   }
 
+  get recordCount(): number {
+    return this.#indexes.reduce((count, index) => count + (index?.count ?? 0), 0);
+  }
+
   /** Total memory allocated for records. */
   get allocatedBytes(): number {
     return this.#records.allocatedBytes;
@@ -69,36 +73,19 @@ export class OrderedTable implements Table {
     return true;
   }
 
-  removeRange(start: Bytes, end: Bytes): void {
-    for (const index of this.#between(start, end)) {
-      const { from, to } = index.interval(start, end);
-      index.cut(from, to, (address) => this.#discard(address));
-    }
-  }
-
   scan(
     start: Bytes,
     end: Bytes | undefined,
     visit: (key: Bytes, value: Bytes) => boolean,
-    { reverse = false, borrow = false }: ScanOptions = {},
+    { borrow = false }: ScanOptions = {},
   ): void {
     const records = this.#records;
     const show = (address: number): boolean =>
       visit(records.key(address, borrow), records.value(address, borrow));
-    const indexes = this.#between(start, end);
-    for (const index of reverse ? indexes.reverse() : indexes) {
-      const { from, to } = index.interval(start, end);
-      if (!(reverse ? index.visitBackwards(from, to, show) : index.visit(from, to, show))) return;
-    }
-  }
-
-  count(start: Bytes, end: Bytes | undefined): number {
-    let count = 0;
     for (const index of this.#between(start, end)) {
       const { from, to } = index.interval(start, end);
-      count += index.count(from, to);
+      if (!index.visit(from, to, show)) return;
     }
-    return count;
   }
 
   bytesOf(firstByte: number): number {

@@ -35,7 +35,6 @@ const HEAD_BYTES = 6;
 export const CHUNK_BYTES: number = CHUNK_UNITS * UNIT_BYTES;
 /** The number of addresses in one block of a `SortedIndex`. */
 export const BLOCK_ENTRIES = 256;
-export const KEY_BYTES_MAX: number = 2 ** 16 - 1;
 
 /** How many free chunks to keep for reuse. */
 const SPARE_CHUNKS = 16;

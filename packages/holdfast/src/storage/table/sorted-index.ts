@@ -88,7 +88,7 @@ export class SortedIndex {
     this.#block = Math.max(0, blocks.length - 1);
     const last = blocks[this.#block];
     this.#at = last?.count ?? 0;
-    // Check for an append first. That's the common case for the log, whose records arrive in order.
+    // Check for an append first. That's common, because keys often arrive in order.
     if (!last || this.#isAfter(last, key)) return false;
     this.#block = this.#blockOf(key);
     return this.#seekIn(blocks[this.#block]!, key);
@@ -222,30 +222,16 @@ export class SortedIndex {
   remove(): void {
     this.#key = undefined;
     this.bytes -= this.#records.bytesAt(this.address);
-    this.#drop(this.#block, this.#at, this.#at + 1);
-  }
-
-  /** Removes all records between two positions, calling `visit` on each one first. */
-  cut(from: Cursor, to: Cursor, visit: (address: number) => void): void {
-    this.#key = undefined;
-    this.visit(from, to, (address) => {
-      this.bytes -= this.#records.bytesAt(address);
-      visit(address);
-      return true;
-    });
-    if (from.block === to.block) {
-      this.#drop(from.block, from.at, to.at);
-      return;
-    }
-    if (to.at > 0) this.#drop(to.block, 0, to.at);
-    this.#removeBlocks(from.block + 1, to.block - from.block - 1);
-    this.#drop(from.block, from.at, this.#blocks[from.block]!.count);
+    const [block, at] = [this.#ownBlock(this.#block), this.#at];
+    block.entries.copyWithin(at, at + 1, block.count);
+    block.entries.copyWithin(KEYS + at, KEYS + at + 1, KEYS + block.count);
+    if (--block.count === 0) this.#removeBlock(this.#block);
   }
 
   /** Returns the positions of the first record in a range and the first record after it. */
   interval(start: Bytes, end: Bytes | undefined): { readonly from: Cursor; readonly to: Cursor } {
     const from = this.position(start);
-    // Most ranges in write conditions are empty, and checking one key is cheaper than a search.
+    // Many ranges are empty, and checking one key is cheaper than a search.
     return { from, to: this.#isAtEnd(from, end) ? from : this.position(end) };
   }
 
@@ -272,10 +258,8 @@ export class SortedIndex {
     for (const { entries, count } of this.#blocks) yield entries.subarray(0, count);
   }
 
-  count(from: Cursor, to: Cursor): number {
-    let count = to.at - from.at;
-    for (let block = from.block; block < to.block; block++) count += this.#blocks[block]!.count;
-    return count;
+  get count(): number {
+    return this.#blocks.reduce((sum, { count }) => sum + count, 0);
   }
 
   /** Visits the records between two positions. Stops and returns false if `visit` returns false. */
@@ -284,16 +268,6 @@ export class SortedIndex {
       const { entries, count } = this.#blocks[block] ?? EMPTY_BLOCK;
       const end = block === to.block ? to.at : count;
       for (; at < end; at++) if (!visit(entries[at]!)) return false;
-    }
-    return true;
-  }
-
-  visitBackwards(from: Cursor, to: Cursor, visit: (address: number) => boolean): boolean {
-    for (let { block } = to; block >= from.block; block--) {
-      const { entries, count } = this.#blocks[block] ?? EMPTY_BLOCK;
-      const begin = block === from.block ? from.at : 0;
-      let at = block === to.block ? to.at : count;
-      while (--at >= begin) if (!visit(entries[at]!)) return false;
     }
     return true;
   }
@@ -317,15 +291,6 @@ export class SortedIndex {
     return next;
   }
 
-  #drop(index: number, from: number, to: number): void {
-    if (from === to) return;
-    const block = this.#ownBlock(index);
-    block.entries.copyWithin(from, to, block.count);
-    block.entries.copyWithin(KEYS + from, KEYS + to, KEYS + block.count);
-    block.count -= to - from;
-    if (block.count === 0) this.#removeBlocks(index, 1);
-  }
-
   /** `first` is the address of the block's first record. */
   #insertBlock(index: number, block: Block, first: number): void {
     this.#blocks.splice(index, 0, block);
@@ -341,13 +306,13 @@ export class SortedIndex {
     this.#starts = { prefixLength, abbreviated };
   }
 
-  #removeBlocks(index: number, count: number): void {
-    this.#ownBlocks().splice(index, count);
+  #removeBlock(index: number): void {
+    this.#ownBlocks().splice(index, 1);
     if (this.#blocks.length < 2) this.#starts = undefined;
     if (!this.#starts) return;
     const { prefixLength, abbreviated: former } = this.#starts;
     // Copy the array, because snapshots share it.
-    const abbreviated = former.slice().copyWithin(index, index + count);
+    const abbreviated = former.slice().copyWithin(index, index + 1);
     this.#starts = { prefixLength, abbreviated: abbreviated.subarray(0, this.#blocks.length) };
   }
 

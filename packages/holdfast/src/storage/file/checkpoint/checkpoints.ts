@@ -11,11 +11,12 @@ import { syncDirectory } from '../../../base/node/directories.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import { isNoSpace } from '../errors.ts';
 import { type CheckpointName, checkpointFile, checkpointsIn } from '../files.ts';
+import type { JournalStart } from '../journal/recovery.ts';
 import { ensureFree, writeZeros, type ZerosOptions } from '../journal/segment.ts';
 import type { OwnerCheck } from '../owner.ts';
 import { readDirectoryId } from '../progress-file.ts';
 import type { AreFormerOwnersGone } from '../take-directory.ts';
-import { type CheckpointStart, checkpointBytes, type Pace, writeCheckpoint } from './format.ts';
+import { checkpointBytes, type Pace, writeCheckpoint } from './format.ts';
 import { SpareFile } from './spare-file.ts';
 
 /** Extra space to keep after a table shrinks, to avoid repeatedly freeing and reserving it. */
@@ -98,7 +99,7 @@ export class Checkpoints {
   }
 
   /** Writes a checkpoint and removes older ones. Throws if another process has taken over. */
-  async write(table: OrderedTable, start: CheckpointStart, pace?: Pace): Promise<void> {
+  async write(table: OrderedTable, start: JournalStart, pace?: Pace): Promise<void> {
     const directoryId = readDirectoryId(this.#directory);
     const file = await this.#resizing.next(() =>
       this.#openSpare(checkpointBytes(table.recordBytes)),

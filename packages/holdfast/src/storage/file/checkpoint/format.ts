@@ -6,7 +6,7 @@
  * Field sizes are in bytes:
  *
  *   head   magic and version (4) · position: term (6), sequence (6), checksum (4) ·
- *          next segment: term (6), number (6) · pending flag + 2 × table format index (1) ·
+ *          next segment: term (6), number (6) · pending flag (1) ·
  *          total record size (6) · checksum (4)
  *   chunk  length (4) · checksum (4) · records
  *   end    directory ID, or 0 in a new store (4) · checksum (4)
@@ -17,12 +17,11 @@ import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { crc32 } from 'node:zlib';
 import { type Bytes, getUint32, getUint48, putUint32, putUint48 } from '../../../base/bytes.ts';
-import { readFully, withFile } from '../../../base/node/directories.ts';
+import { readFully } from '../../../base/node/directories.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import { CHUNK_BYTES } from '../../table/record-heap.ts';
 import { damagedFile, storeTooNew } from '../errors.ts';
-import { type CheckpointName, checkpointFile, checkpointsIn } from '../files.ts';
-import { FORMAT_NAMES, type FormatName } from '../format.ts';
+import { type CheckpointName, checkpointFile } from '../files.ts';
 import type { JournalStart } from '../journal/recovery.ts';
 
 /** "Hfc", with the low byte reserved for the format version. */
@@ -34,12 +33,7 @@ const CHUNK_HEAD = 8;
 /** Sync after this many bytes, so a journal sync never has to wait for the whole checkpoint. */
 const SYNC_BYTES = 2 ** 22;
 
-export interface CheckpointStart extends JournalStart {
-  /** @default 'server' */
-  readonly format?: FormatName;
-}
-
-export interface CheckpointHead extends CheckpointStart {
+export interface CheckpointHead extends JournalStart {
   /** Total in-memory size of the records. */
   readonly bytes: number;
 }
@@ -49,13 +43,7 @@ export function checkpointBytes(recordBytes: number): number {
   return recordBytes + (Math.ceil(recordBytes / (CHUNK_BYTES / 2)) + 3) * CHUNK_HEAD + HEAD_BYTES;
 }
 
-function encodeHead({
-  position,
-  segment,
-  isSegmentPending,
-  bytes,
-  format = 'server',
-}: CheckpointHead): Bytes {
+function encodeHead({ position, segment, isSegmentPending, bytes }: CheckpointHead): Bytes {
   const head = new Uint8Array(HEAD_BYTES);
   putUint32(head, 0, MAGIC + VERSION);
   putUint48(head, 4, position.term);
@@ -63,7 +51,7 @@ function encodeHead({
   putUint32(head, 16, position.sum);
   putUint48(head, 20, segment.term);
   putUint48(head, 26, segment.number);
-  head[32] = (isSegmentPending ? 1 : 0) + 2 * FORMAT_NAMES.indexOf(format);
+  head[32] = isSegmentPending ? 1 : 0;
   putUint48(head, 33, bytes);
   putUint32(head, HEAD_SUM_AT, crc32(head.subarray(0, HEAD_SUM_AT)));
   return head;
@@ -75,17 +63,14 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
   const sum = crc32(head.subarray(0, HEAD_SUM_AT));
   if (!isOurs || sum !== getUint32(head, HEAD_SUM_AT)) throw damagedFile(name);
   if (magic % 256 > VERSION) throw storeTooNew(magic % 256, VERSION);
-  const format = FORMAT_NAMES[head[32]! >> 1];
-  if (!format) throw damagedFile(name);
   return {
-    format,
     position: {
       term: getUint48(head, 4),
       sequence: getUint48(head, 10),
       sum: getUint32(head, 16),
     },
     segment: { term: getUint48(head, 20), number: getUint48(head, 26) },
-    isSegmentPending: head[32]! % 2 === 1,
+    isSegmentPending: head[32] === 1,
     bytes: getUint48(head, 33),
   };
 }
@@ -104,7 +89,7 @@ export type Pace = (part: number) => { readonly isBehind: boolean };
 export async function writeCheckpoint(
   file: FileHandle,
   table: OrderedTable,
-  start: CheckpointStart,
+  start: JournalStart,
   { directoryId = 0, signal, pace }: CheckpointOptions = {},
 ): Promise<void> {
   const { recordBytes } = table;
@@ -173,22 +158,6 @@ export async function loadCheckpoint(
     return { ...head, directoryId: getUint32(end, 0) };
   } finally {
     closeSync(fd);
-  }
-}
-
-/**
- * Returns a store's format, even while the store is in use. Returns `undefined` if it can't be
- * read, in which case loading the store will report the reason.
- */
-export function readFormatName(directory: string): FormatName | undefined {
-  try {
-    const name = checkpointsIn(directory).at(-1);
-    if (!name) return undefined;
-    const file = checkpointFile(name);
-    const head = withFile(join(directory, file), 'r', (fd) => readExactly(fd, HEAD_BYTES, name));
-    return decodeHead(head, file).format;
-  } catch {
-    return undefined;
   }
 }
 

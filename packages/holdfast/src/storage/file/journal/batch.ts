@@ -5,11 +5,12 @@
 import type { Bytes } from '../../../base/bytes.ts';
 import type { OrderedTable } from '../../table/ordered-table.ts';
 import type { Savepoint } from '../../table/savepoint.ts';
-import type { ScanOptions, Snapshot, Table } from '../../table.ts';
-import type { LogEncoding } from '../format.ts';
-import { encodedBytes, writeLog, writePut, writeRemove, writeRemoveRange } from './changes.ts';
+import type { ScanOptions, Table } from '../../table.ts';
+import { encodedBytes, writePut, writeRemove } from './changes.ts';
 import { BATCH_HEAD } from './format.ts';
 
+/** The size at which a batch stops accepting commits. Reserved disk space scales with it. */
+export const BATCH_BYTES: number = 2 ** 15;
 const BUFFER_BYTES = 2 ** 16;
 /** Buffers larger than this aren't reused. */
 const BUFFER_BYTES_KEPT = 2 ** 22;
@@ -25,17 +26,11 @@ export class Batch implements Table {
   /** The table before the batch. Readers see this until the batch is durable. */
   readonly before: Savepoint;
   readonly #table: OrderedTable;
-  readonly #log: LogEncoding | undefined;
   #buffer: Bytes;
   #length = BATCH_HEAD;
 
-  constructor(
-    table: OrderedTable,
-    log: LogEncoding | undefined,
-    buffer: Bytes = new Uint8Array(BUFFER_BYTES),
-  ) {
+  constructor(table: OrderedTable, buffer: Bytes = new Uint8Array(BUFFER_BYTES)) {
     this.#table = table;
-    this.#log = log;
     this.#buffer = buffer;
     this.before = table.savepoint();
   }
@@ -71,23 +66,13 @@ export class Batch implements Table {
     this.#table.scan(start, end, visit, options);
   }
 
-  count(start: Bytes, end: Bytes | undefined): number {
-    return this.#table.count(start, end);
-  }
-
   bytesOf(firstByte: number): number {
     return this.#table.bytesOf(firstByte);
   }
 
-  snapshot(): Snapshot {
-    return this.#table.snapshot();
-  }
-
   put(key: Bytes, value: Bytes): void {
     this.#makeRoom(encodedBytes(key, value));
-    this.#length = this.#log?.isLogKey(key)
-      ? writeLog(this.#buffer, this.#length, key, this.#log.count(value))
-      : writePut(this.#buffer, this.#length, key, value);
+    this.#length = writePut(this.#buffer, this.#length, key, value);
     this.#table.put(key, value);
   }
 
@@ -96,12 +81,6 @@ export class Batch implements Table {
     if (!this.#table.remove(key)) return false;
     this.#length = writeRemove(this.#buffer, this.#length, key);
     return true;
-  }
-
-  removeRange(start: Bytes, end: Bytes): void {
-    this.#makeRoom(encodedBytes(start, end));
-    this.#length = writeRemoveRange(this.#buffer, this.#length, start, end);
-    this.#table.removeRange(start, end);
   }
 
   #makeRoom(bytes: number): void {

@@ -30,7 +30,7 @@ import {
 } from './segment.ts';
 
 /** Segments double in size up to this limit, so that a busy store rarely has to switch. */
-const SEGMENT_BYTES_MAX = 2 ** 24;
+const SEGMENT_BYTES_MAX = 2 ** 21;
 
 export interface JournalOptions extends SegmentOwner {
   /** The directory path as the user provided it. */
@@ -39,9 +39,6 @@ export interface JournalOptions extends SegmentOwner {
   readonly salt: number;
   /** Size of the first segment. */
   readonly segmentBytes: number;
-  readonly segmentBytesMax?: number | undefined;
-  /** Whether another process may take over while this one still has its files open. */
-  readonly isShared?: boolean;
   readonly areFormerOwnersGone: AreFormerOwnersGone;
 }
 
@@ -193,8 +190,7 @@ export class Journal {
 
   /** Reserves the next owner's first segment if needed. Throws `ENOSPC` if the disk is full. */
   reserve(): Promise<void> {
-    const { segmentBytes, isShared } = this.#options;
-    if (!isShared) return Promise.resolve();
+    const { segmentBytes } = this.#options;
     this.#reserving ??= reserveSegment(this.#options, segmentBytes).finally(() => {
       this.#reserving = undefined;
     });
@@ -207,11 +203,11 @@ export class Journal {
    * owner can still write to it.
    */
   async removeBefore(first: SegmentName): Promise<void> {
-    const { directory, ownership, isShared, areFormerOwnersGone } = this.#options;
+    const { directory, ownership, areFormerOwnersGone } = this.#options;
     const old = segmentsIn(directory).findLast((name) => isBefore(name, first));
     if (!old) return;
     const isClosed = old.term === ownership.term || (await areFormerOwnersGone(old.term));
-    const isNeeded = isShared && !hasReservedSegment(directory);
+    const isNeeded = !hasReservedSegment(directory);
     if (isNeeded && isClosed) await reserveOldSegment(directory, old);
     await removeSegmentsBefore(directory, isNeeded ? old : first);
   }
@@ -232,8 +228,8 @@ export class Journal {
   }
 
   async #createNext(): Promise<void> {
-    const { segmentBytes, segmentBytesMax = SEGMENT_BYTES_MAX } = this.#options;
-    const bytes = Math.max(segmentBytes, Math.min(2 * this.#segment.bytes, segmentBytesMax));
+    const { segmentBytes } = this.#options;
+    const bytes = Math.max(segmentBytes, Math.min(2 * this.#segment.bytes, SEGMENT_BYTES_MAX));
     this.#next = await createSegment(this.#options, this.#segment.number + 1, bytes);
     this.reserve().catch(() => {});
   }
