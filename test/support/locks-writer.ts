@@ -1,18 +1,19 @@
 /**
  * Owns a shared directory and writes records. Each write also releases and reacquires a lock, as
- * real clients do.
+ * real clients do. Unlike a client, it doesn't reopen the store after a failure or a takeover, so a
+ * test can see what the failed owner does.
  */
 import type {
   Operation,
   SessionId,
   SessionRequest,
-} from '../../../../packages/holdfast/src/backend/contract.ts';
-import { parseOptions } from '../../../../packages/holdfast/src/backend/directory/options.ts';
-import { becomeOwner } from '../../../../packages/holdfast/src/backend/directory/owner.ts';
-import type { Membership } from '../../../../packages/holdfast/src/backend/directory/protocol.ts';
-import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+} from '../../packages/holdfast/src/backend/contract.ts';
+import { parseOptions } from '../../packages/holdfast/src/backend/directory/options.ts';
+import { becomeOwner } from '../../packages/holdfast/src/backend/directory/owner.ts';
+import type { Membership } from '../../packages/holdfast/src/backend/directory/protocol.ts';
+import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 
-type Options = Parameters<typeof parseOptions>[0] & {
+export type WriterOptions = Parameters<typeof parseOptions>[0] & {
   readonly unresponsiveSocket?: string | undefined;
 };
 
@@ -23,12 +24,15 @@ export const SESSION: SessionRequest = {
   namespace: '',
 };
 
+/** A size for the first journal segment that makes a store switch segments after a few writes. */
+export const SMALL_SEGMENT_BYTES = 108_544;
+
 export class LocksWriter {
   readonly owner: Membership;
   /** The sessions without a batch in flight, with their next number. */
   readonly #idle: { readonly session: SessionId; readonly number: number }[] = [];
 
-  static async open(path: string, options: Options = {}): Promise<LocksWriter> {
+  static async open(path: string, options: WriterOptions = {}): Promise<LocksWriter> {
     const settings = parseOptions({ quotaBytes: 0, ...options });
     return new LocksWriter(await becomeOwner(path, settings, options.unresponsiveSocket));
   }
@@ -37,8 +41,8 @@ export class LocksWriter {
     this.owner = owner;
   }
 
-  /** Returns the version. Throws a refusal. */
-  async write(key: string, value: string | null): Promise<number> {
+  /** Returns the record's version, or throws if the write is rejected. `null` deletes the record. */
+  async write(key: string, value: string | null = ''): Promise<number> {
     const { session, number } = this.#idle.pop() ?? {
       session: (await this.owner.call('open', SESSION)).id,
       number: 1,
@@ -61,7 +65,18 @@ export class LocksWriter {
     return new Map(items.map(({ key, version }) => [Number(key.slice(prefix.length)), version]));
   }
 
+  async backup(): Promise<Uint8Array> {
+    const chunks: Buffer[] = [];
+    for await (const chunk of this.owner.follow('backup', '', this.owner.lost))
+      chunks.push(Buffer.from(chunk, 'base64'));
+    return new Uint8Array(Buffer.concat(chunks));
+  }
+
   close(): Promise<void> {
     return this.owner.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }

@@ -9,15 +9,12 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
-import {
-  type FileKv,
-  type InternalFileOptions,
-  openFileKv,
-} from '../../../packages/etcd/src/kv/file/kv.ts';
-import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { toHex } from '../../../packages/holdfast/src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { checkpointsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { LocksWriter, SMALL_SEGMENT_BYTES } from '../../support/locks-writer.ts';
 
 /** The kinds of files, by the start of their names, and the share of the flips that each gets. */
 const KINDS = { checkpoint: 0.5, journal: 1, epoch: 0.1 } as const;
@@ -26,11 +23,6 @@ type Mode = 'checked' | 'careless';
 
 const SECTOR_BYTES = 512;
 const BATCH_HEAD_BYTES = 48;
-const SIZES: InternalFileOptions = {
-  requestBytesMax: 2 ** 16,
-  segmentBytes: 1_228_800,
-  checkpointEveryBytes: 2 ** 16,
-};
 
 export const experiment: Experiment = {
   about: "a flipped bit in a store's files never causes a read to return wrong data",
@@ -133,19 +125,18 @@ function pickBit(random: Random, file: Buffer): number {
 }
 
 /**
- * Makes the files of a store in use: history, leases, deletions, large and blank values, a
- * checkpoint, and the journals of two successive owners. They are copied before the store closes,
- * so nothing is flushed.
+ * Makes the files of a store in use, with sessions, locks, deletes, large values, a checkpoint, and
+ * the journals of two successive owners. They're copied before the store closes, as in a crash.
  */
 async function makeStore(path: string, copy: string, random: Random): Promise<void> {
-  const first = await openFileKv(path, SIZES);
-  const lease = await first.grantLease({ ttlMs: 3_600_000 });
-  for (let i = 0; i < 600 || !hasCheckpoint(path); i++) await change(first, lease.id, random);
+  const first = await LocksWriter.open(path, {
+    segmentBytes: SMALL_SEGMENT_BYTES,
+    checkpointEveryBytes: 2 ** 16,
+  });
+  for (let i = 0; i < 600 || !hasCheckpoint(path); i++) await change(first, random);
   await first.close();
-  const second = await openFileKv(path, SIZES);
-  for (let i = 0; i < 20; i++) await change(second, lease.id, random);
-  const zeros = new Uint8Array(5_000);
-  await second.txn({ success: [{ type: 'put', key: utf8('zeros'), value: zeros }] });
+  const second = await LocksWriter.open(path);
+  for (let i = 0; i < 20; i++) await change(second, random);
   mkdirSync(copy, { mode: 0o700 });
   for (const name of readdirSync(path).filter((one) => /^(journal|checkpoint|epoch)/.test(one))) {
     copyFileSync(join(path, name), join(copy, name));
@@ -153,18 +144,15 @@ async function makeStore(path: string, copy: string, random: Random): Promise<vo
   await second.close();
 }
 
+/** Ignores the empty checkpoint that every store starts with. */
 function hasCheckpoint(path: string): boolean {
-  return readdirSync(path).some((name) => name.startsWith('checkpoint'));
+  return checkpointsIn(path).some(({ sequence }) => sequence > 0);
 }
 
-async function change(kv: FileKv, lease: bigint, random: Random): Promise<void> {
-  const key = utf8(`key/${random.integer(0, 80)}`);
-  const value = random.bytes(random.chance(0.03) ? 12_000 : random.integer(0, 200));
-  const attached = random.chance(0.2) ? { lease } : {};
-  const isDeleted = random.chance(0.15);
-  await kv.txn({
-    success: [isDeleted ? { type: 'delete', key } : { type: 'put', key, value, ...attached }],
-  });
+async function change(writer: LocksWriter, random: Random): Promise<void> {
+  const key = `key/${random.integer(0, 80)}`;
+  const value = toHex(random.bytes(random.chance(0.03) ? 6_000 : random.integer(0, 100)));
+  await writer.write(key, random.chance(0.15) ? null : value);
 }
 
 /** Runs one reader process at a time and replaces it when it has crashed. */

@@ -10,22 +10,22 @@
 import { spawnSync } from 'node:child_process';
 import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { SERVER_FORMAT } from '../../../packages/etcd/src/kv/file/format.ts';
-import { type FileKv, openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
-import { liveKey, valueOfRecord } from '../../../packages/etcd/src/kv/mvcc/layout.ts';
-import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { Rows } from '../../../packages/holdfast/src/backend/directory/rows.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { segmentFile, segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { loadStore } from '../../../packages/holdfast/src/storage/file/load.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { LocksWriter } from '../../support/locks-writer.ts';
 
-const KEY = utf8('k');
+const KEY = 'k';
 /**
  * Large enough for several requests to the loop device, which reports success for a request if its
  * first block had space.
  */
 const LARGE_BYTES = 1_400_000;
+/** Has room for every write, so that the store doesn't switch segments. */
+const SEGMENT_BYTES = 2 ** 23;
 const SYNC_THREADS: readonly SyncThread[] = ['main', 'pool'];
 
 export const experiment: Experiment = {
@@ -42,10 +42,11 @@ async function run(context: Context): Promise<Report> {
   for (const syncThread of SYNC_THREADS) {
     const disk = new ThinDisk(context);
     const path = join(disk.mounted, 'store');
-    const store = await openFileKv(path, { syncThread });
-    await put(store, 'before');
+    const store = await LocksWriter.open(path, { syncThread, segmentBytes: SEGMENT_BYTES });
+    // These writes reserve the disk space for a large one, so that only the journal's sync can fail.
+    for (let i = 0; i < 2; i++) await put(store, 'before');
     disk.exhaust();
-    const failure = await put(store, 'after', LARGE_BYTES).catch(HoldfastError.from);
+    const failure = await put(store, 'after').catch(HoldfastError.from);
     if (HoldfastError.is(failure, 'storage-failed')) results['syncs that failed']++;
     disk.relieve();
     await store.close();
@@ -55,10 +56,10 @@ async function run(context: Context): Promise<Report> {
     const afterSync = await disk.cutPower((copy) => readKey(join(copy, 'store')));
     if (shown !== afterSync) control['shown and lost']++;
 
-    const again = await openFileKv(path, { syncThread });
-    const [kv] = (await again.range({ key: KEY })).kvs;
+    const again = await LocksWriter.open(path, { syncThread });
+    const [record] = (await again.owner.call('records', { exactly: [KEY] })).items;
     const afterCut = await disk.cutPower((copy) => readKey(join(copy, 'store')));
-    results[wordOf(kv!.value) === afterCut ? 'shown and on the disk' : 'shown and lost']++;
+    results[wordOf(record!.value) === afterCut ? 'shown and on the disk' : 'shown and lost']++;
     await again.close();
   }
   const isRight = results['syncs that failed'] === 2 && results['shown and lost'] === 0;
@@ -66,18 +67,18 @@ async function run(context: Context): Promise<Report> {
   return { ok: isRight && broke, results, control: { ...control, broke } };
 }
 
-async function put(kv: FileKv, word: string, bytes = 100): Promise<void> {
-  const value = utf8(word.padEnd(bytes, '.'));
-  await kv.txn({ success: [{ type: 'put', key: KEY, value }] });
+/** Pads the word with quotes, which take two bytes each on disk, because a value is limited to 1 MiB. */
+function put(writer: LocksWriter, word: string): Promise<number> {
+  return writer.write(KEY, word.padEnd(LARGE_BYTES / 2, '"'));
 }
 
-function wordOf(value: Uint8Array): string {
-  return text(value).replaceAll('.', '');
+function wordOf(value: string): string {
+  return value.replaceAll('"', '');
 }
 
 async function readKey(path: string): Promise<string> {
-  const { table } = await loadStore(path, SERVER_FORMAT);
-  return wordOf(valueOfRecord(table.get(liveKey(KEY))!));
+  const { table } = await loadStore(path);
+  return wordOf(new Rows(table).getRecord(KEY)!.value);
 }
 
 function newestSegment(path: string): string {

@@ -1,6 +1,6 @@
 /**
  * Fills a small disk while another program grabs the last free bytes. Puts must be rejected, while
- * deletes, revocations, renewals, and compaction keep working. The process is repeatedly killed and
+ * deletes, releases, and renewals keep working. The process is repeatedly killed and
  * restarted, or paused until another process takes over. Once space is available, puts must work
  * without a restart, and nothing may be lost.
  *
@@ -19,21 +19,15 @@ import {
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
-import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
-import { binaryString } from '../../../packages/holdfast/src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { isNoSpace } from '../../../packages/holdfast/src/storage/file/errors.ts';
 import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
-import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { LocksWriter } from '../../support/locks-writer.ts';
 import type { Command, Counts, Work } from './durability/full-disk-load.ts';
 
-const LOADS = {
-  server: 'test/experiments/nothing-lost/durability/full-disk-load.ts',
-  locks: 'test/experiments/nothing-lost/durability/full-disk-locks.ts',
-};
 const DISK_MIB = 64;
 const KINDS = ['tmpfs', 'ext4'] as const;
 type Kind = (typeof KINDS)[number];
@@ -49,12 +43,12 @@ export const experiment: Experiment = {
   about:
     'on a full disk, puts are rejected, other operations work, and nothing is lost (needs root)',
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
-  run: inEachFormat(run),
+  run,
 };
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   if (process.getuid?.() !== 0) throw new Error('mounting a small disk needs root');
-  const program = bundled(LOADS[context.format]);
+  const program = bundled('test/experiments/nothing-lost/durability/full-disk-load.ts');
   const results: Record<string, number> = {};
   let isRight = true;
   for (const kind of KINDS) {
@@ -78,7 +72,7 @@ function must(command: string, ...args: string[]): void {
 
 let disks = 0;
 
-function mountDisk(context: FormatContext, kind: Kind): string {
+function mountDisk(context: Context, kind: Kind): string {
   const disk = join(context.scratch, `disk-${disks++}`);
   mkdirSync(disk);
   const size = kind === 'tmpfs' ? DISK_MIB : 2 * DISK_MIB;
@@ -98,7 +92,7 @@ function mountDisk(context: FormatContext, kind: Kind): string {
 
 /** One store on one disk, with the acknowledged puts and deletions of its keys. */
 class Trial {
-  readonly #context: FormatContext;
+  readonly #context: Context;
   readonly #program: string;
   readonly #kind: Kind;
   readonly #random: Random;
@@ -112,7 +106,7 @@ class Trial {
   #waits = 0;
 
   constructor(
-    context: FormatContext,
+    context: Context,
     program: string,
     { disk, kind }: { readonly disk: string; readonly kind: Kind },
   ) {
@@ -199,16 +193,8 @@ class Trial {
   }
 
   async #readIndexes(): Promise<Set<number>> {
-    if (this.#context.format === 'locks') {
-      const store = await openSubject('locks', this.#path);
-      return new Set((await store.history().finally(store.close)).keys());
-    }
-    const kv = await openFileKv(this.#path, { quotaBytes: 0 });
-    const end = Uint8Array.of(0);
-    const { kvs } = await kv.range({ key: Uint8Array.of(0), end, keysOnly: true });
-    await kv.close();
-    const names = kvs.map(({ key }) => binaryString(key)).filter((name) => name.startsWith('key/'));
-    return new Set(names.map((name) => Number(name.slice('key/'.length))));
+    await using store = await LocksWriter.open(this.#path);
+    return new Set((await store.versions('key/')).keys());
   }
 
   async #countLost(): Promise<number> {
@@ -338,7 +324,7 @@ class DiskHog {
   }
 }
 
-async function withoutReserve(context: FormatContext, program: string): Promise<Report['control']> {
+async function withoutReserve(context: Context, program: string): Promise<Report['control']> {
   const disk = mountDisk(context, 'tmpfs');
   const path = join(disk, 'store');
   const hog = new DiskHog(join(disk, 'hog'));

@@ -6,7 +6,10 @@
  * the fuzzer must catch.
  */
 
-import { fuzzRecords, recordsTargets } from '../../../packages/etcd/test/security/fuzz-records.ts';
+import {
+  fuzzRecords,
+  recordsTargets,
+} from '../../../packages/holdfast/test/storage/fuzz-records.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { mebibytes, runChecked, selectTargets } from '../../support/fuzz-checks.ts';
 

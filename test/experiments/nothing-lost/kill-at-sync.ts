@@ -10,13 +10,16 @@
  */
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
 import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import {
+  LocksWriter,
+  SMALL_SEGMENT_BYTES,
+  type WriterOptions,
+} from '../../support/locks-writer.ts';
 import type { Script } from './durability/child.ts';
-import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';
 
@@ -49,9 +52,8 @@ const LATE_PUT = 1_000_000;
 /**
  * Small enough that a few hundred transactions change segments and write checkpoints many times.
  */
-const SIZES: InternalFileOptions = {
-  requestBytesMax: 2 ** 16,
-  segmentBytes: 1_228_800,
+const SIZES: WriterOptions = {
+  segmentBytes: SMALL_SEGMENT_BYTES,
   checkpointEveryBytes: 2 ** 14,
 };
 
@@ -78,10 +80,10 @@ function newTally(): Tally {
 export const experiment: Experiment = {
   about: 'acknowledged writes survive when the process is killed at any write or sync',
   needs: { strace: 'strace' },
-  run: inEachFormat(run),
+  run,
 };
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   const transactions = Number(context.options.transactions ?? (context.long ? 500 : 8));
   const killTest = new KillTest(context, transactions);
   const takeovers = newTally();
@@ -134,12 +136,12 @@ async function run(context: FormatContext): Promise<Report> {
 }
 
 class KillTest {
-  readonly #context: FormatContext;
+  readonly #context: Context;
   readonly #transactions: number;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: FormatContext, transactions: number) {
+  constructor(context: Context, transactions: number) {
     this.#context = context;
     this.#transactions = transactions;
     this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
@@ -167,17 +169,13 @@ class KillTest {
    */
   async takeOver(point: Point, ack: Script['ack'], tally: Tally): Promise<boolean> {
     const path = this.#directory();
-    const former = await openSubject(this.#context.format, path, {
-      ...SIZES,
-      quotaBytes: 0,
-      role: 'shared',
-    });
+    const former = await LocksWriter.open(path, SIZES);
     const acknowledged = new Map<number, number>();
-    for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.put(i));
+    for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.write(`key/${i}`));
     const ran = await this.#run(path, point, { ack, unresponsiveSocket: ownerOf(path)!.socket });
     for (const [index, revision] of ran.acknowledged) acknowledged.set(index, revision);
     // This backend still owns the store if the other process was killed before its lock request.
-    const late = await former.put(LATE_PUT).catch(() => undefined);
+    const late = await former.write(`key/${LATE_PUT}`).catch(() => undefined);
     if (late !== undefined) acknowledged.set(LATE_PUT, late);
     await former.close();
     await this.#verify(path, point, acknowledged, tally);
@@ -189,7 +187,7 @@ class KillTest {
     const path = this.#directory();
     const ran = await this.#run(path, point, { ack: 'after' });
     // The next process to open the store completes the creation.
-    const opened = await openSubject(this.#context.format, path).catch((error: Error) => error);
+    const opened = await LocksWriter.open(path).catch((error: Error) => error);
     if (opened instanceof Error) this.#context.log(opened.message);
     else await opened.close();
     await this.#verify(path, point, ran.acknowledged, tally);
@@ -202,7 +200,6 @@ class KillTest {
     { ack, unresponsiveSocket }: { ack: Script['ack']; unresponsiveSocket?: string },
   ): Promise<RunResult> {
     const script: Script = {
-      format: this.#context.format,
       path,
       from: FORMER_PUTS,
       count: unresponsiveSocket ? this.#transactions : 2,
@@ -222,7 +219,7 @@ class KillTest {
     acknowledged: ReadonlyMap<number, number>,
     tally: Tally,
   ): Promise<void> {
-    const verdict = await verify(this.#context.format, path, acknowledged);
+    const verdict = await verify(path, acknowledged);
     tally.acknowledged += acknowledged.size;
     tally.lost += verdict.lost;
     tally.reused += verdict.reused;

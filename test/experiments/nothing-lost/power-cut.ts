@@ -24,9 +24,8 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { bundled } from '../../../scripts/bundled.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import type { Script } from './durability/child.ts';
-import { type FormatContext, inEachFormat } from './durability/formats.ts';
 import { start, strace, verify } from './durability/supervisor.ts';
 
 const IMAGE_BYTES = 96 * 2 ** 20;
@@ -34,7 +33,7 @@ const IMAGE_BYTES = 96 * 2 ** 20;
 export const experiment: Experiment = {
   about: 'acknowledged writes survive a simulated power failure under load (needs root)',
   needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount', strace: 'strace' },
-  run: inEachFormat(run),
+  run,
 };
 
 interface Tally {
@@ -59,7 +58,7 @@ function newTally(): Tally {
   };
 }
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   if (process.getuid?.() !== 0) throw new Error('a loop device needs root');
   const random = seededRandom(context.seed);
   const cuts = Number(context.options.cuts ?? (context.long ? 200 : 4));
@@ -118,7 +117,7 @@ interface Load {
 }
 
 /** Runs one load on a new image, cuts the power, and verifies the copy. */
-async function cut(context: FormatContext, load: Load, tally: Tally): Promise<void> {
+async function cut(context: Context, load: Load, tally: Tally): Promise<void> {
   const image = join(context.scratch, 'disk.img');
   const copy = join(context.scratch, 'crash.img');
   const disk = join(context.scratch, 'disk');
@@ -131,14 +130,14 @@ async function cut(context: FormatContext, load: Load, tally: Tally): Promise<vo
   // copy.
   must('mount', '-o', 'loop,commit=300', image, disk);
   try {
-    const acknowledged = await runLoad(disk, { ...load, format: context.format }, () =>
+    const acknowledged = await runLoad(disk, load, () =>
       must('cp', '--sparse=always', image, copy),
     );
     must('mount', '-o', 'loop', copy, crash);
     try {
       if (isComplete(join(crash, 'synced'))) tally.syncedFound++;
       if (isComplete(join(crash, 'unsynced'))) tally.unsyncedFound++;
-      const verdict = await verify(context.format, join(crash, 'store'), acknowledged);
+      const verdict = await verify(join(crash, 'store'), acknowledged);
       tally.cuts++;
       tally.acknowledged += acknowledged.size;
       tally.lost += verdict.lost;
@@ -162,11 +161,10 @@ async function cut(context: FormatContext, load: Load, tally: Tally): Promise<vo
  */
 async function runLoad(
   disk: string,
-  { program, prefix, afterMs, format }: Load & Pick<Script, 'format'>,
+  { program, prefix, afterMs }: Load,
   copy: () => void,
 ): Promise<ReadonlyMap<number, number>> {
   const script: Script = {
-    format,
     path: join(disk, 'store'),
     from: 0,
     count: 1_000_000,

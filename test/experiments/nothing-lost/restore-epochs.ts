@@ -19,15 +19,15 @@ import { restore } from '../../../packages/holdfast/src/backend/directory/mainte
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Token } from '../../../packages/holdfast/src/model/token.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
-import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { LocksWriter } from '../../support/locks-writer.ts';
 
 export const experiment: Experiment = {
   about: 'after an old backup is restored, new tokens are higher than every token issued before',
-  run: inEachFormat(run),
+  run,
 };
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   const random = seededRandom(context.seed);
   const path = join(context.scratch, 'store');
   const backups: Uint8Array[] = [];
@@ -40,9 +40,9 @@ async function run(context: FormatContext): Promise<Report> {
   let copiesUsed = 0;
   let copiesInPlace = 0;
   for (let round = 0; round < rounds; round++) {
-    const backend = await openSubject(context.format, path);
+    const backend = await LocksWriter.open(path);
     for (let i = random.integer(1, 40); i > 0; i--) {
-      const token = await backend.put(0);
+      const token = await backend.write('key/0');
       tokens++;
       if (token <= highest) notAbove++;
       else highest = token;
@@ -99,14 +99,14 @@ function writeInto(path: string, older: string): void {
   }
 }
 
-async function runControl(context: FormatContext): Promise<Report['control']> {
+async function runControl(context: Context): Promise<Report['control']> {
   const path = join(context.scratch, 'control');
   const issue = async (count: number): Promise<Token[]> => {
-    const backend = await openSubject(context.format, path, {
+    const backend = await LocksWriter.open(path, {
       clock: new ManualClock({ wallMs: 0 }),
     });
     const tokens: Token[] = [];
-    for (let i = 0; i < count; i++) tokens.push(await backend.put(0));
+    for (let i = 0; i < count; i++) tokens.push(await backend.write('key/0'));
     await backend.close();
     return tokens;
   };

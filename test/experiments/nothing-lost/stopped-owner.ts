@@ -8,17 +8,15 @@
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
-import type { Script } from './durability/child.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import {
-  type FormatContext,
-  inEachFormat,
-  openSubject,
-  type Subject,
-} from './durability/formats.ts';
+  LocksWriter,
+  SMALL_SEGMENT_BYTES,
+  type WriterOptions,
+} from '../../support/locks-writer.ts';
+import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type Running, start, strace, verify } from './durability/supervisor.ts';
 
@@ -29,16 +27,15 @@ const PUTS = 5;
 const CHECKS = 4;
 /** Node.js starts more threads than this. With fewer, the program has not started. */
 const THREADS_MIN = 5;
-const SIZES: InternalFileOptions = {
-  requestBytesMax: 2 ** 16,
-  segmentBytes: 1_228_800,
+const SIZES: WriterOptions = {
+  segmentBytes: SMALL_SEGMENT_BYTES,
   checkpointEveryBytes: 2 ** 13,
 };
 
 export const experiment: Experiment = {
   about: "acknowledged writes survive when a store's owner is paused, replaced, and then resumed",
   needs: { strace: 'strace' },
-  run: inEachFormat(run),
+  run,
 };
 
 interface Point {
@@ -60,7 +57,7 @@ function newTally(): Tally {
   return { stops: 0, acknowledged: 0, late: 0, lost: 0, reused: 0, refused: 0 };
 }
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   const takeoverTest = new TakeoverTest(context);
   const tally = newTally();
   const series: Omit<Point, 'index'>[] = CALLS.map((call) => ({ call }));
@@ -95,11 +92,11 @@ async function run(context: FormatContext): Promise<Report> {
 }
 
 class TakeoverTest {
-  readonly #context: FormatContext;
+  readonly #context: Context;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: FormatContext) {
+  constructor(context: Context) {
     this.#context = context;
     this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
   }
@@ -108,19 +105,13 @@ class TakeoverTest {
   async stop(point: Point, ignoresTakeover: boolean, tally: Tally): Promise<boolean> {
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
     const acknowledged = new Map<number, number>();
-    const first = await openSubject(this.#context.format, path, {
-      ...SIZES,
-      quotaBytes: 0,
-      role: 'shared',
-    });
+    const first = await LocksWriter.open(path, SIZES);
     await putAll(first, 0, acknowledged);
     const second = this.#start(path, point, ownerOf(path)!.socket, ignoresTakeover);
     const isStopped = await hasStopped(second);
     const unresponsiveSocket = ownerOf(path)!.socket;
-    const third = await openSubject(this.#context.format, path, {
+    const third = await LocksWriter.open(path, {
       ...SIZES,
-      quotaBytes: 0,
-      role: 'shared',
       unresponsiveSocket,
     });
     await putAll(third, 10_000, acknowledged);
@@ -135,7 +126,7 @@ class TakeoverTest {
     for (const [index, revision] of second.acknowledged) acknowledged.set(index, revision);
     await first.close();
     await third.close();
-    const verdict = await verify(this.#context.format, path, acknowledged);
+    const verdict = await verify(path, acknowledged);
     tally.stops += isStopped ? 1 : 0;
     tally.acknowledged += acknowledged.size;
     tally.late += second.acknowledged.size - before;
@@ -156,7 +147,6 @@ class TakeoverTest {
     ignoresTakeover: boolean,
   ): Running {
     const script: Script = {
-      format: this.#context.format,
       path,
       from: 100,
       count: this.#context.long ? 100 : 30,
@@ -166,7 +156,6 @@ class TakeoverTest {
       ignoresTakeover,
       options: {
         ...SIZES,
-        role: 'shared',
         unresponsiveSocket,
         syncThread: index % 2 === 0 ? 'main' : 'pool',
       },
@@ -177,13 +166,13 @@ class TakeoverTest {
 }
 
 async function putAll(
-  backend: Subject,
+  backend: LocksWriter,
   from: number,
   acknowledged: Map<number, number>,
   count = PUTS,
 ): Promise<void> {
   for (let index = from; index < from + count; index++) {
-    acknowledged.set(index, await backend.put(index, 'x'.repeat(200)));
+    acknowledged.set(index, await backend.write(`key/${index}`, 'x'.repeat(200)));
   }
 }
 

@@ -7,12 +7,15 @@
  */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
 import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { bundled } from '../../../scripts/bundled.ts';
-import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import {
+  LocksWriter,
+  SMALL_SEGMENT_BYTES,
+  type WriterOptions,
+} from '../../support/locks-writer.ts';
 import type { Script } from './durability/child.ts';
-import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';
 
@@ -32,9 +35,8 @@ const FEW: { readonly [call: string]: readonly number[] | undefined } = {
 };
 /** A process that runs longer counts as hanging. */
 const RUN_MS_MAX = 100_000;
-const SIZES: InternalFileOptions = {
-  requestBytesMax: 2 ** 16,
-  segmentBytes: 1_228_800,
+const SIZES: WriterOptions = {
+  segmentBytes: SMALL_SEGMENT_BYTES,
   checkpointEveryBytes: 2 ** 13,
 };
 
@@ -42,7 +44,7 @@ export const experiment: Experiment = {
   about:
     'after a disk failure, a store stops acknowledging writes and keeps the ones it acknowledged',
   needs: { strace: 'strace' },
-  run: inEachFormat(run),
+  run,
 };
 
 interface Failure {
@@ -84,7 +86,7 @@ function newTally(): Tally {
   };
 }
 
-async function run(context: FormatContext): Promise<Report> {
+async function run(context: Context): Promise<Report> {
   const failureTest = new FailureTest(context);
   const tally = newTally();
   await inParallel(context.long ? allFailures() : fewFailures(), (failure) =>
@@ -150,11 +152,11 @@ function* fewFailures(): Generator<Failure> {
 }
 
 class FailureTest {
-  readonly #context: FormatContext;
+  readonly #context: Context;
   readonly #program: string;
   #runs = 0;
 
-  constructor(context: FormatContext) {
+  constructor(context: Context) {
     this.#context = context;
     this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
   }
@@ -162,9 +164,8 @@ class FailureTest {
   async run(failure: Failure, ack: Script['ack'], tally: Tally): Promise<void> {
     const { call, error, when, syncThread } = failure;
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
-    await openSubject(this.#context.format, path, SIZES).then((backend) => backend.close());
+    await LocksWriter.open(path, SIZES).then((backend) => backend.close());
     const script: Script = {
-      format: this.#context.format,
       path,
       from: 0,
       count: call === 'unlink' ? PUTS_FOR_UNLINK : PUTS,
@@ -184,7 +185,7 @@ class FailureTest {
     const hangs = ran.signal === 'SIGKILL';
     if (hangs) tally.hung++;
     else if (hasDied(ran)) tally.died++;
-    const verdict = await verify(this.#context.format, path, ran.acknowledged);
+    const verdict = await verify(path, ran.acknowledged);
     tally.acknowledged += ran.acknowledged.size;
     tally.lost += verdict.lost;
     tally.reused += verdict.reused;

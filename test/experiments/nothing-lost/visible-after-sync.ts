@@ -31,10 +31,10 @@ async function run(context: Context): Promise<Report> {
   let early = 0;
   for (const [call, kind] of DELAYS) {
     const { acknowledgedMs, readMs, watchedMs } = measure(context, 'store', call, kind);
-    const first = Math.min(acknowledgedMs, readMs, watchedMs ?? Number.POSITIVE_INFINITY);
+    const first = Math.min(acknowledgedMs, readMs, watchedMs);
     results[`${call} ${kind}: acknowledged after, ms`] = Math.round(acknowledgedMs);
     results[`${call} ${kind}: read after, ms`] = Math.round(readMs);
-    results[`${call} ${kind}: watched after, ms`] = Math.round(watchedMs ?? Number.NaN);
+    results[`${call} ${kind}: watched after, ms`] = Math.round(watchedMs);
     if (first < DELAY_MS) early++;
   }
   const careless = measure(context, 'careless', 'fdatasync', 'delay_enter');

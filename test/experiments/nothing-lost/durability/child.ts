@@ -1,5 +1,5 @@
 /**
- * The process under test. It runs a scripted workload on an embedded store, and prints one line to
+ * The process under test. It runs a scripted workload on a directory's store, and prints one line to
  * stdout for each response:
  *
  * - `open`: the store is open.
@@ -12,15 +12,12 @@
  */
 
 import { writeSync } from 'node:fs';
-import type { InternalFileOptions } from '../../../../packages/etcd/src/kv/file/kv.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import type { FormatName } from '../../../../packages/holdfast/src/storage/file/format.ts';
 import { Journal } from '../../../../packages/holdfast/src/storage/file/journal/journal.ts';
 import { Ownership } from '../../../../packages/holdfast/src/storage/file/owner.ts';
-import { openSubject } from './formats.ts';
+import { LocksWriter, type WriterOptions } from '../../../support/locks-writer.ts';
 
 export interface Script {
-  readonly format: FormatName;
   readonly path: string;
   readonly from: number;
   readonly count: number;
@@ -28,7 +25,7 @@ export interface Script {
   readonly ack: 'after' | 'early' | 'swallow';
   readonly valueBytes: number;
   /** Options for opening the store: sizes, the thread that syncs, the owner to take over from. */
-  readonly options?: InternalFileOptions;
+  readonly options?: WriterOptions;
   /** Makes the process ignore a takeover of its store. Only controls use this. */
   readonly ignoresTakeover?: boolean;
 }
@@ -46,7 +43,7 @@ async function run(): Promise<void> {
     // An owner also notices a takeover when its successor has removed its journal.
     Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
   }
-  const backend = await openSubject(script.format, script.path, script.options);
+  const backend = await LocksWriter.open(script.path, script.options);
   report('open');
   const padding = 'x'.repeat(script.valueBytes);
   const last = script.from + script.count;
@@ -57,7 +54,7 @@ async function run(): Promise<void> {
       const index = next++;
       if (script.ack === 'early') report(`a ${index} 0`);
       try {
-        const revision = await backend.put(index, padding);
+        const revision = await backend.write(`key/${index}`, padding);
         if (script.ack !== 'early') report(`a ${index} ${revision}`);
       } catch (error) {
         hasFailed = true;

@@ -9,7 +9,6 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { SERVER_FORMAT } from '../../../../packages/etcd/src/kv/file/format.ts';
 import { type Bytes, getUint32, getUint48 } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import {
@@ -60,7 +59,7 @@ function readCareless(path: string): OrderedTable {
     for (let at = 0; at < file.length && getUint32(file, at + 4) !== 0; ) {
       const length = getUint32(file, at + 8);
       const changes = file.subarray(at + BATCH_HEAD, at + BATCH_HEAD + length);
-      if (getUint48(file, at + 18) > sequence) applyChanges(table, changes, SERVER_FORMAT.log);
+      if (getUint48(file, at + 18) > sequence) applyChanges(table, changes);
       at += roundToSectors(BATCH_HEAD + length);
     }
   }
@@ -71,8 +70,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   const [mode, path] = line.split(' ');
   let answer: string;
   try {
-    const table =
-      mode === 'careless' ? readCareless(path!) : (await loadStore(path!, SERVER_FORMAT)).table;
+    const table = mode === 'careless' ? readCareless(path!) : (await loadStore(path!)).table;
     answer = `read ${digest(table)}`;
   } catch (error) {
     answer = HoldfastError.is(error) ? `refused ${error.code}` : `failed ${String(error)}`;

@@ -4,9 +4,8 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import type { FormatName } from '../../../../packages/holdfast/src/storage/file/format.ts';
+import { LocksWriter } from '../../../support/locks-writer.ts';
 import type { Script } from './child.ts';
-import { openSubject } from './formats.ts';
 
 export interface RunResult {
   /** Index → revision; 0 if the process did not know the revision. */
@@ -89,12 +88,11 @@ export interface Verdict {
 
 /** Opens the store and compares its history with the acknowledged writes. */
 export async function verify(
-  format: FormatName,
   path: string,
   acknowledged: ReadonlyMap<number, number>,
 ): Promise<Verdict> {
   try {
-    const { history, next } = await readHistory(format, path);
+    const { history, next } = await readHistory(path);
     let lost = 0;
     let reused = 0;
     for (const [index, revision] of acknowledged) {
@@ -112,13 +110,10 @@ export async function verify(
 }
 
 /** The revision of every put in the store, by index, and the revision of the next change. */
-async function readHistory(
-  format: FormatName,
-  path: string,
-): Promise<{ history: Map<number, number>; next: number }> {
-  const backend = await openSubject(format, path, { create: false });
+async function readHistory(path: string): Promise<{ history: Map<number, number>; next: number }> {
+  const backend = await LocksWriter.open(path, { create: false });
   try {
-    return { history: await backend.history(), next: await backend.put(-1) };
+    return { history: await backend.versions('key/'), next: await backend.write('next') };
   } finally {
     await backend.close();
   }
