@@ -49,7 +49,7 @@ const ALONE = [
   'test/integration/follow/*.test.ts',
   'test/integration/planted-functions.slow.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
-  'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
+  'packages/holdfast/test/storage/{takeover,sync-failure}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',
   'packages/holdfast/src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];

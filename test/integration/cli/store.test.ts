@@ -1,7 +1,8 @@
 /** Checks the options and the output of the commands that save, restore, copy and adopt stores. */
-import { statSync, writeFileSync } from 'node:fs';
+import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
+import { DirectoryBackend } from '../../../packages/holdfast/src/backend/directory/backend.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { command as adopt } from '../../../packages/holdfast/src/cli/store/adopt.ts';
 import { command as backup } from '../../../packages/holdfast/src/cli/store/backup.ts';
@@ -27,6 +28,19 @@ test('a backup of a directory in use is restored above the token of --above', as
   const verified = await runCommand(verify, [target, '--json']);
   expect(JSON.parse(verified.out).revision).toBeGreaterThan(AHEAD);
   expect(await versions(await member(target))).toEqual(await versions(backend));
+});
+
+test("a backup that can't be read back doesn't replace the previous one", async () => {
+  const [store, file] = [temporaryDirectory(), join(temporaryDirectory(), 'backup')];
+  await member(store);
+  await runCommand(backup, [file, '--from', store]);
+  const previous = readFileSync(file);
+  using _ = vi.spyOn(DirectoryBackend.prototype, 'backup').mockImplementation(async function* () {
+    yield previous.subarray(0, 40);
+  });
+  const output = await runCommand(backup, [file, '--from', store]);
+  expect(output).toEqual(failed(EXIT.unavailable, 'incomplete'));
+  expect(readFileSync(file)).toEqual(previous);
 });
 
 test('a backup of etcd is rejected with the command to use instead', async () => {

@@ -22,9 +22,25 @@ test.each([
   ['db.internal', 'or ./db.internal for a directory'],
   ['DATABASE_URL', 'has no scheme'],
   ['db.internal/shop', 'has no scheme'],
+  ['undefined', 'has no scheme'],
+  ['$URL', 'has no scheme'],
+  ['port=5432 host=db', 'has no scheme'],
+  ['postgres//db', 'has no scheme'],
+  ['~/locks', 'Use the full path'],
+  ['127.0.0.1:2379', 'Use etcd://127.0.0.1:2379'],
+  ['db.internal:2379', 'Use etcd://db.internal:2379'],
+  ['[::1]:2379', 'Use etcd://[::1]:2379'],
   ['localhost', 'Use etcd://localhost'],
   ['10.0.0.1', 'Use etcd://10.0.0.1'],
 ])('"%s" is rejected with a suggested fix', (url, advice) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(advice) };
   expect(() => pathOf(url)).toThrow(expect.objectContaining(refusal));
 });
+
+test.each(['"postgres://app:secret@db/shop"', ' etcd://a:2379', "'./locks'", 'URL=etcd://a'])(
+  '%s is rejected for the characters before its scheme',
+  (url) =>
+    expect(() => pathOf(url)).toThrow(
+      /^The backend URL has .* before its scheme\. Remove the extra characters\.$/,
+    ),
+);

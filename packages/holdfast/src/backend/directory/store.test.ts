@@ -65,6 +65,14 @@ describe('a session of 10 s', () => {
     expect(await isHeld(900, { uptimeS: 1 })).toBe(false);
   });
 
+  test('expires across short-lived owners after the machine restarts', async () => {
+    const isHeld = await hold('process');
+    expect(await isHeld(1)).toBe(true);
+    for (const uptimeS of [0, 2, 4, 6, 8])
+      expect(await isHeld(1 + uptimeS, { uptimeS })).toBe(true);
+    expect(await isHeld(11, { uptimeS: 10 })).toBe(false);
+  });
+
   test('ends although the clock was set back', async () => {
     const isHeld = await hold('ttl');
     expect(await isHeld(-1_000, { uptimeS: 101 })).toBe(true);
