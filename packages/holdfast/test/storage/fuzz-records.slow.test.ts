@@ -31,13 +31,9 @@ describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
     expect(careless.finding).toBeDefined();
   });
 
-  test('the reader without checks only fails because of the corruption', async () => {
+  test('the reader without checks reads intact input correctly', async () => {
     const target = targets.find((one) => one.name === name)!;
-    let accepted = 0;
-    // Some seeds leave the input intact.
-    for (let seed = 0; seed < 100; seed++)
-      accepted += (await fuzzRecords(target, seed, { inputs: 1 }, target.careless)).accepted;
-    expect(accepted).toBeGreaterThan(0);
+    expect(await target.careless(target.intact)).toBe(await target.read(target.intact));
   });
 });
 

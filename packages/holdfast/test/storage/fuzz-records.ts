@@ -8,7 +8,7 @@ import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { heartbeat } from '../../../../test/support/fuzz-checks.ts';
 import { LocksWriter } from '../../../../test/support/locks-writer.ts';
-import { type Bytes, getUint32, toHex } from '../../src/base/bytes.ts';
+import { type Bytes, concatBytes, getUint32, toHex } from '../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
 import { HoldfastError } from '../../src/model/errors.ts';
 import { readBackup } from '../../src/storage/backup.ts';
@@ -39,6 +39,7 @@ interface Sample {
 
 export interface RecordsTarget {
   readonly name: string;
+  readonly intact: readonly Bytes[];
   readonly sample: (random: Random) => Sample;
   readonly read: (altered: readonly Bytes[]) => Promise<string>;
   /** The control: a reader without checks. */
@@ -224,24 +225,28 @@ export async function recordsTargets(scratch: string): Promise<readonly RecordsT
   return [
     {
       name: 'journal',
+      intact: soundJournal(seededRandom(1)).files,
       sample: sampleJournal,
       read: journalReader(journal, recovery),
       careless: readJournalCarelessly,
     },
     {
       name: 'checkpoint',
+      intact: [checkpoint],
       sample: altering(checkpoint, contentOf(table)),
       read: checkpointReader(directory),
       careless: readCheckpointCarelessly,
     },
     {
       name: 'changes',
+      intact: [concatBytes(...batches)],
       sample: sampleChanges(batches),
       read: readChanges,
       careless: readChangesCarelessly,
     },
     {
       name: 'backup',
+      intact: [backup],
       sample: altering(backup, backupMeaning),
       read: ([bytes]) => entriesOf(bytes!, false),
       careless: ([bytes]) => entriesOf(bytes!, true),
