@@ -68,7 +68,6 @@ export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
 export { type CallbackScope, createGuard } from './guard/handle.ts';
-export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,
   type CertifyRequest,
@@ -81,6 +80,7 @@ export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
+export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,
   EPOCH_NUMBER_MAX,
@@ -92,17 +92,6 @@ export {
   revisionByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export {
-  isKeyId,
-  NAME_LENGTH_MAX,
-  SIGNED_TOKEN_LIFE_MS_MAX,
-  type SignedTokenClaims,
-  writeSignedToken,
-} from './model/signed-token.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
-export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
-export { CONSOLE_HEADER } from './operator/console/protocol.ts';
-export { consoleSite } from './operator/console/site.ts';
-export { findStores } from './operator/stores.ts';
 export { checkPackageVersion } from './peer.ts';
