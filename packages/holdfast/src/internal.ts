@@ -54,7 +54,6 @@ export type { Span } from './base/tracer.ts';
 export { withoutCredentials } from './base/url.ts';
 export { hostAndPort, listenAt } from './cli/address.ts';
 export { Command } from './cli/command.ts';
-export type { EtcdHealth } from './cli/doctor/etcd.ts';
 export { readFile } from './cli/files/read-file.ts';
 export { saveFile } from './cli/files/save-file.ts';
 export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
@@ -80,6 +79,7 @@ export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
+export type { EtcdHealth } from './model/health.ts';
 export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,

@@ -1,16 +1,8 @@
+import type { ClockReading } from '../../model/health.ts';
 import { type Finding, ok, warning } from './finding.ts';
 
 const CHECK = 'clock';
 const DIFFERENCE_MS_MAX = 2_000;
-
-/** `serverMs` was read between two readings of the local clock. */
-export interface ClockReading {
-  readonly beforeMs: number;
-  readonly serverMs: number;
-  readonly afterMs: number;
-  /** Some servers only report whole seconds. */
-  readonly precisionMs?: number;
-}
 
 export function checkClock(reading: ClockReading | undefined): Finding {
   if (!reading) return ok(CHECK, 'no other machine to compare with');

@@ -1,16 +1,8 @@
 /** Checks etcd's version, clock, and alarms. */
+import type { EtcdHealth } from '../../model/health.ts';
 import { importPeer } from '../../peer.ts';
-import { type ClockReading, checkClock } from './clock.ts';
+import { checkClock } from './clock.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
-
-/** What `readHealth` in `@holdfast/etcd` reports. */
-export interface EtcdHealth {
-  readonly version: string;
-  readonly isCorrupt: boolean;
-  readonly isFull: boolean;
-  /** This is `undefined` if etcd didn't report its time. */
-  readonly clock: ClockReading | undefined;
-}
 
 export async function checkEtcd(url: string): Promise<Finding[]> {
   const { readHealth } = await importPeer<{ readHealth(url: string): Promise<EtcdHealth> }>(

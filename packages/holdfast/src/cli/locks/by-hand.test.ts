@@ -25,6 +25,8 @@ import { command as who } from './who.ts';
 let store: TestStore;
 beforeEach(async () => {
   store = await openTestStore();
+  // `holdfast run` treats an appended `--url` as part of its command, and would use the user's directory.
+  vi.stubEnv('HOLDFAST_URL', store.url);
 });
 afterEach(() => void vi.unstubAllEnvs());
 
