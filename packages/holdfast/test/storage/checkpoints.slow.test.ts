@@ -93,13 +93,20 @@ test("closing a large store cancels its checkpoint and doesn't start another", a
   expect(await countRecords(directory)).toBe(6);
 });
 
-test('overwriting a full store during checkpoints takes little more memory than its quota', async () => {
+test('overwriting a full store during slow checkpoints takes little more memory than its quota', async () => {
   const quotaBytes = 16 * MIB;
   const store = await openFiles({ quotaBytes, checkpointEveryBytes: MIB });
   const value = new Uint8Array(100_000).fill(1);
+  // A checkpoint pins the records that are overwritten while it runs, so commits have to wait for it.
+  const { write } = Checkpoints.prototype;
+  const spy = vi.spyOn(Checkpoints.prototype, 'write');
+  spy.mockImplementation(async function (this: Checkpoints, ...args) {
+    await pause(500);
+    await write.apply(this, args);
+  });
   let most = 0;
-  // Each commit overwrites a tenth of the table, which is faster than a checkpoint can write it.
-  for (let commit = 0; commit < 60; commit++) {
+  // Each commit overwrites a tenth of the table.
+  for (let commit = 0; commit < 30; commit++) {
     await store.commit((table) => {
       for (let i = 0; i < 16; i++) table.put(utf8(`k${commit % 10}/${i}`), value);
     }, 16 * value.length);

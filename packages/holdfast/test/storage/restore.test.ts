@@ -56,7 +56,8 @@ describe('a restore', () => {
     { backup: 1, recorded: 1, above: AHEAD },
   ])('starts above the highest token of %o', async ({ backup, recorded, above }) => {
     raiseProgressFile(directory, 1, { revision: recorded });
-    await restore(backupAt(backup), directory, { above });
+    const { revision } = await restore(backupAt(backup), directory, { above });
+    expect(revision).toBeGreaterThan(AHEAD);
     expect(await nextToken(directory)).toBeGreaterThan(AHEAD);
   });
 
