@@ -54,7 +54,6 @@ export type { Span } from './base/tracer.ts';
 export { withoutCredentials } from './base/url.ts';
 export { hostAndPort, listenAt } from './cli/address.ts';
 export { Command } from './cli/command.ts';
-export type { EtcdHealth } from './cli/doctor/etcd.ts';
 export { readFile } from './cli/files/read-file.ts';
 export { saveFile } from './cli/files/save-file.ts';
 export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
@@ -68,7 +67,6 @@ export { write } from './client/write.ts';
 export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
 export { type CallbackScope, createGuard } from './guard/handle.ts';
-export { toProblem } from './http/locks/problems.ts';
 export {
   type Certification,
   type CertifyRequest,
@@ -81,6 +79,8 @@ export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
 export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
+export type { EtcdHealth } from './model/health.ts';
+export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,
   EPOCH_NUMBER_MAX,
@@ -92,28 +92,6 @@ export {
   revisionByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export {
-  isKeyId,
-  NAME_LENGTH_MAX,
-  SIGNED_TOKEN_LIFE_MS_MAX,
-  type SignedTokenClaims,
-  writeSignedToken,
-} from './model/signed-token.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
-export { SIGNING_KEYS_PATH, writeSigningKeys } from './model/signing-keys.ts';
 export { VERSION } from './model/version.ts';
-export { CONSOLE_HEADER } from './operator/console/protocol.ts';
-export { consoleSite } from './operator/console/site.ts';
-export { findStores } from './operator/stores.ts';
 export { checkPackageVersion } from './peer.ts';
-export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
-export { pathOf } from './storage/directory-url.ts';
-export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';
-export type { Format, KnownEpoch } from './storage/file/format.ts';
-export { type OpenedStore, type OpenStoreOptions, openStore } from './storage/file/open-store.ts';
-export { NO_RECORD, readProgressFile } from './storage/file/progress-file.ts';
-export { defaultQuotaBytes, parseQuota } from './storage/quota.ts';
-export { storeStoppedError } from './storage/stopped.ts';
-export { OrderedTable } from './storage/table/ordered-table.ts';
-export { KEY_BYTES_MAX } from './storage/table/record-heap.ts';
-export type { Snapshot, Store, Table, TableReader } from './storage/table.ts';
