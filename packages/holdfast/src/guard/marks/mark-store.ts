@@ -241,7 +241,7 @@ export class FileMarks implements MarkStore {
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
     const { resource, ensureHeld } = grant;
     if (ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `The high-water marks in ${this.directory} are too large to add ${JSON.stringify(resource)}, because a client could be making up names. Use witnesses (see docs/guides/witnesses.md), or start a new marks directory with \`markRetention\`.`;
+    const text = `The high-water marks in ${this.directory} are too large to add ${JSON.stringify(resource)}, because a client could be making up names. Restrict who can reach this guard, or start a new marks directory with \`markRetention\`.`;
     rejectGrant(grant, new HoldfastError('resource-exhausted', text));
   }
 
