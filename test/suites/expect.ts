@@ -46,7 +46,7 @@ export async function expectError(
   return expectHoldfastError(error, wanted, outcome);
 }
 
-export function expectHoldfastError(
+function expectHoldfastError(
   error: unknown,
   codes: ErrorCode | readonly ErrorCode[],
   outcome?: Outcome,
@@ -76,7 +76,7 @@ function sameData(a: unknown, b: unknown): boolean {
 }
 
 /** Formats plain data on one line, for messages and histories. */
-export function show(value: unknown): string {
+function show(value: unknown): string {
   if (value instanceof Uint8Array) {
     return value.length > 64
       ? `<${value.length} bytes>`

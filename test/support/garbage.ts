@@ -5,7 +5,7 @@ import { runInNewContext } from 'node:vm';
 import { eventually } from './waiting.ts';
 
 setFlagsFromString('--expose-gc');
-export const collect = runInNewContext('gc') as () => void;
+const collect = runInNewContext('gc') as () => void;
 
 /**
  * Collects garbage until all objects are gone. One collection is not enough: while V8 optimizes a closure on another

@@ -2,32 +2,18 @@
 import { type Clock, sleep } from '../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
-export { eventually, PATIENCE_MS, within } from '../../packages/holdfast/src/testing/waiting.ts';
+export { eventually, within } from '../../packages/holdfast/src/testing/waiting.ts';
 
 /**
- * A real-time clock whose alarms never fire if they're more than a second away. A server with this
- * clock can finish a heavy load on a slow machine without timing out. A client with it can't rely
- * on slow fallbacks, such as pings or renewals, so you can test the fast path without measuring
- * time.
+ * A real-time clock whose alarms never fire if they're more than a second away. A client with this
+ * clock can't rely on slow fallbacks, such as renewals, so you can test the fast path without
+ * measuring time.
  */
 export const clockWithoutTimeouts: Clock = {
   ...systemClock,
   wakeAt: (atMs, ...rest) =>
     atMs - systemClock.now() > 1_000 ? () => {} : systemClock.wakeAt(atMs, ...rest),
 };
-
-/**
- * Each reading advances this clock by 0.1 ms, so long work needs many slices on a machine of any speed. An alarm waits
- * in real time for as long as it is ahead of the last reading.
- */
-export function countingClock(): Clock {
-  let nowMs = 0;
-  return {
-    ...systemClock,
-    now: () => (nowMs += 0.1),
-    wakeAt: (atMs, ...rest) => systemClock.wakeAt(systemClock.now() + atMs - nowMs, ...rest),
-  };
-}
 
 /**
  * For calls with a fixed time limit, which a busy machine may miss. Only an attempt that has lasted for `limitMs` is made

@@ -3,62 +3,40 @@
  * release may change these names, which is why those packages require an exactly matching version
  * of the library. Don't import them anywhere else.
  */
-export {
-  abortable,
-  type Ending,
-  endOf,
-  type LinkedAbort,
-  linkAbort,
-  onAbort,
-} from './base/abort.ts';
-export { allocate, copyBytes, writeBytes } from './base/allocate.ts';
+export { abortable, linkAbort, onAbort } from './base/abort.ts';
 export { backoff } from './base/backoff.ts';
 export { fromBase64url, toBase64url } from './base/base64url.ts';
 export {
   type Bytes,
-  binaryString,
-  compareBytes,
   concatBytes,
-  decodeBase64,
   EMPTY,
   equalBytes,
-  fromBinaryString,
   getInt64,
   getUint32,
-  getUint48,
   putInt64,
   putUint32,
-  putUint48,
   text,
   toHex,
   utf8,
 } from './base/bytes.ts';
 export { crc32c } from './base/checksum.ts';
 export { abortAfter, inBackground, sleep, waitAtMost } from './base/clock.ts';
-export { type Link, LinkedList } from './base/collections/linked-list.ts';
-export { IN_ORDER, type QueueKey, RoundRobin } from './base/collections/round-robin.ts';
 export { SerialQueue } from './base/collections/serial-queue.ts';
 export { type Deferred, deferred } from './base/deferred.ts';
 export { CLIENT_CERTIFICATE_ADVICE, clientTls, tlsAdvice } from './base/node/client-tls.ts';
-export { collectors, type Labels, type Reading, SECONDS_BUCKETS } from './base/node/collectors.ts';
 export { makeDirectory } from './base/node/directories.ts';
 export { type Ed25519Pair, generateEd25519, publicEd25519 } from './base/node/ed25519.ts';
 export { httpsGet } from './base/node/https-get.ts';
-export { removeDeadSocket } from './base/node/local-socket.ts';
-export { programName } from './base/node/program-name.ts';
 export { refProcess, unrefProcess } from './base/node/system.ts';
 export { readBody } from './base/read-body.ts';
-export { SharedReads } from './base/shared-reads.ts';
-export { escapeControls, parseObject } from './base/text.ts';
-export type { Span } from './base/tracer.ts';
-export { withoutCredentials } from './base/url.ts';
-export { hostAndPort, listenAt } from './cli/address.ts';
+export { parseObject } from './base/text.ts';
+export { listenAt } from './cli/address.ts';
 export { Command } from './cli/command.ts';
 export { readFile } from './cli/files/read-file.ts';
 export { saveFile } from './cli/files/save-file.ts';
-export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
-export { duration, flagOf, JSON_OPTION, oneOf, repeated, wholeNumber } from './cli/options.ts';
-export { print, printDocument, printMessage, printResult } from './cli/output.ts';
+export { tlsFrom } from './cli/files/tls-files.ts';
+export { repeated, wholeNumber } from './cli/options.ts';
+export { print, printDocument, printResult } from './cli/output.ts';
 export { waitForStopSignal } from './cli/signals.ts';
 export type { CommandLine } from './cli/witness.ts';
 export { WAIT_OPTIONS, withLimits } from './client/limits.ts';
@@ -75,23 +53,18 @@ export {
   SKEW_MS,
   type VerifiedCertificate,
 } from './model/certification.ts';
-export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';
-export { BACKEND_ID_LENGTH_MAX } from './model/grant.ts';
 export type { EtcdHealth } from './model/health.ts';
 export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
   checkRaise,
-  EPOCH_NUMBER_MAX,
   epochNumberByClock,
   FIRST_MS,
   REVISION_MAX,
   REVISIONS_PER_MS,
-  revisionAfterLoss,
   revisionByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';
-export { VERSION } from './model/version.ts';
 export { checkPackageVersion } from './peer.ts';

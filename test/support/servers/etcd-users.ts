@@ -1,7 +1,5 @@
 /** Turns on access control in a running etcd, using `etcdctl`. */
-import { execFileSync } from 'node:child_process';
-import { locate } from '../../../scripts/packages.mjs';
-import type { Etcd } from './etcd.ts';
+import { type Etcd, etcdctl } from './etcd.ts';
 
 /** The password of `root`, and of every user that `requireLogins` adds. */
 export const PASSWORD = 'pw';
@@ -19,8 +17,4 @@ export function requireLogins(
       etcdctl(etcd, 'role', 'grant-permission', name, '--prefix', 'readwrite', prefix);
   }
   etcdctl(etcd, 'auth', 'enable');
-}
-
-function etcdctl({ url }: Etcd, ...args: string[]): void {
-  execFileSync(locate('etcdctl')!, ['--endpoints', url, ...args], { stdio: 'pipe' });
 }

@@ -112,7 +112,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await stalled!.stopProcess();
     // A read may be retried at another member, even if the stalled member was the leader.
     await readKeys(kv, 'x');
-    const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
+    const other = await opened(etcdUrl(cluster.members[1]!));
     await putKey(other, 'seen');
     expect((await watch.next()).value.events).toHaveLength(1);
   });
@@ -195,8 +195,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
       outcome: 'unknown',
     });
     goOn();
-    for (const one of cluster.urls)
-      await putKey(await opened(`etcd://${new URL(one).host}`), 'after');
+    for (const member of cluster.members) await putKey(await opened(etcdUrl(member)), 'after');
     const [found] = await readKeys(kv, 'once');
     expect(found?.version ?? 1).toBe(1);
   });

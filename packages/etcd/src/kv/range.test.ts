@@ -1,6 +1,6 @@
 import fc from 'fast-check';
-import { type Bytes, compareBytes } from 'holdfast/internal';
 import { expect, test } from 'vitest';
+import { type Bytes, compareBytes } from '../../../holdfast/src/base/bytes.ts';
 import { includesKey } from '../../test/kv/key-history.ts';
 import { keyAfter, prefixRange } from './range.ts';
 

@@ -56,7 +56,7 @@ export interface PutOperation {
   readonly ignoreLease?: boolean;
 }
 
-export interface DeleteOperation extends KeyRange {
+interface DeleteOperation extends KeyRange {
   readonly type: 'delete';
 }
 

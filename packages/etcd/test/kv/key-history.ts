@@ -1,6 +1,12 @@
 /** The fake etcd's keys. It keeps every version of every key, and evaluates transactions on them. */
 import { HoldfastError } from 'holdfast';
-import { type Bytes, compareBytes, EMPTY, equalBytes, toHex } from 'holdfast/internal';
+import {
+  type Bytes,
+  compareBytes,
+  EMPTY,
+  equalBytes,
+  toHex,
+} from '../../../holdfast/src/base/bytes.ts';
 import { leaseNotFound } from '../../src/kv/lease.ts';
 import type { KeyRange } from '../../src/kv/range.ts';
 import type {

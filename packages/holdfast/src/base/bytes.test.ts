@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { measureCpuMs } from '../../../../test/support/collisions.ts';
+import { measureCpuMs } from '../../../../test/support/cpu-time.ts';
 import {
   type Bytes,
   binaryString,
@@ -8,7 +8,6 @@ import {
   concatBytes,
   decodeBase64,
   equalBytes,
-  fromBinaryString,
   getInt64,
   getUint32,
   getUint48,
@@ -44,13 +43,13 @@ describe('byte strings', () => {
   test('become strings of the same order and come back unchanged', () => {
     fc.assert(
       fc.property(bytes(), bytes(), (a, b) => {
-        expect(fromBinaryString(binaryString(a))).toEqual(a);
+        expect(new Uint8Array(Buffer.from(binaryString(a), 'latin1'))).toEqual(a);
         const [x, y] = [binaryString(a), binaryString(b)];
         expect(x < y ? -1 : x > y ? 1 : 0).toBe(Math.sign(compareBytes(a, b)));
       }),
     );
     const long = new Uint8Array(200_000).fill(0xff);
-    expect(equalBytes(fromBinaryString(binaryString(long)), long)).toBe(true);
+    expect(equalBytes(Buffer.from(binaryString(long), 'latin1'), long)).toBe(true);
   });
 
   test('join in order', () => {

@@ -65,8 +65,8 @@ export function concatBytes(...parts: readonly Bytes[]): Bytes {
 }
 
 /**
- * Returns a string with one character per byte, for use as a `Map` key. It sorts in the same order
- * as the bytes, but isn't readable text.
+ * Returns a string with one character per byte, which is what `btoa` expects. It sorts in the same
+ * order as the bytes, but isn't readable text.
  */
 export function binaryString(bytes: Bytes): string {
   if (bytes.length <= LOOP_BYTES_MAX) return fromCodes(bytes);
@@ -83,12 +83,6 @@ const BINARY_PIECE = 4_096;
 
 function fromCodes(bytes: Bytes): string {
   return String.fromCharCode.apply(null, bytes as unknown as number[]);
-}
-
-export function fromBinaryString(binary: string): Bytes {
-  const bytes = allocate(binary.length);
-  for (let i = 0; i < binary.length; i++) bytes[i] = binary.charCodeAt(i);
-  return bytes;
 }
 
 /** Maps each base64 and base64url character to its value, and any other character to -1. */

@@ -53,7 +53,7 @@ export function repeated(text: string, previous: string[] = []): string[] {
 }
 
 /** Converts an option name to its flag, such as `clientCa` to `--client-ca`. */
-export function flagOf(name: string): string {
+function flagOf(name: string): string {
   return `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
 }
 

@@ -1,39 +1,17 @@
 /** Limits how many tasks run at once. Additional tasks don't start until a slot is free. */
 import { endOf } from '../base/abort.ts';
-import { IN_ORDER, type QueueKey, RoundRobin } from '../base/collections/round-robin.ts';
+import { LinkedList } from '../base/collections/linked-list.ts';
 import { abortError } from './errors.ts';
 
 /** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */
 type OnCancel = (fail: (error: unknown) => void) => () => void;
 
-export interface SlotOptions {
-  /**
-   * How many slots the task occupies while it runs. It only needs one free slot to start.
-   * @default 1
-   */
-  readonly weight?: number;
-  /** Waiting tasks with different keys are served round-robin. @default FIFO order */
-  readonly key?: QueueKey;
-}
-
-/**
- * Cancels a wait when the caller's signal aborts. `caller.signal` is only read if the task has to
- * wait.
- */
-export function cancelledBy(caller: { readonly signal?: AbortSignal | undefined }): OnCancel {
-  return (fail) => {
-    const { signal } = caller;
-    if (!signal) return () => {};
-    return endOf({ signal }).onEnd(() => fail(abortError(signal, 'rejected')));
-  };
-}
-
 export class ConcurrencyLimit {
   /** The number of slots. A change takes effect on the next call to `enter` or `leave`. */
   max: number;
   #running = 0;
-  /** Created lazily, because most limits are never reached. */
-  #waiting: RoundRobin<() => void> | undefined;
+  /** In FIFO order, the function that starts each waiting task. */
+  readonly #waiting = new LinkedList<() => void>();
 
   constructor(max: number) {
     this.max = max;
@@ -47,8 +25,10 @@ export class ConcurrencyLimit {
    * Runs the task in a slot. Rejects immediately if the signal aborts during the wait, but once the
    * task is running, it must check the signal itself.
    */
-  async run<T>(task: () => Promise<T>, signal?: AbortSignal, key: QueueKey = IN_ORDER): Promise<T> {
-    const place = this.enter(cancelledBy({ signal }), { key });
+  async run<T>(task: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+    const place = this.enter(
+      signal && ((fail) => endOf({ signal }).onEnd(() => fail(abortError(signal, 'rejected')))),
+    );
     if (place) await place;
     try {
       return await task();
@@ -61,31 +41,30 @@ export class ConcurrencyLimit {
    * Takes a slot, which you must free with `leave`. If all slots are in use, returns a promise that
    * resolves once you have one.
    */
-  enter(
-    onCancel?: OnCancel,
-    { weight = 1, key = IN_ORDER }: SlotOptions = {},
-  ): Promise<void> | undefined {
-    if (this.#running >= this.max) return this.#wait(onCancel, weight, key);
-    this.#running += weight;
+  enter(onCancel?: OnCancel): Promise<void> | undefined {
+    if (this.#running >= this.max) return this.#wait(onCancel);
+    this.#running++;
     return undefined;
   }
 
-  leave(weight = 1): void {
-    this.#running -= weight;
-    while (this.#running < this.max && this.#waiting?.isEmpty === false) this.#waiting.next()!();
+  leave(): void {
+    this.#running--;
+    while (this.#running < this.max && this.#waiting.first) {
+      const { first } = this.#waiting;
+      this.#waiting.delete(first);
+      first.value();
+    }
   }
 
-  #wait(onCancel: OnCancel | undefined, weight: number, key: QueueKey): Promise<void> {
-    this.#waiting ??= new RoundRobin();
-    const waiting = this.#waiting;
+  #wait(onCancel: OnCancel | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
-      const entry = waiting.add(key, () => {
-        this.#running += weight;
+      const link = this.#waiting.add(() => {
+        this.#running++;
         removeListener?.();
         resolve();
       });
       const removeListener = onCancel?.((error) => {
-        waiting.drop(entry);
+        this.#waiting.delete(link);
         reject(error);
       });
     });

@@ -11,7 +11,7 @@
 import { invalidArgument } from './errors.ts';
 
 export const REVISION_MAX: number = 2 ** 48 - 1;
-export const EPOCH_NUMBER_MAX: number = 2 ** 15 - 1;
+const EPOCH_NUMBER_MAX: number = 2 ** 15 - 1;
 
 export const FIRST_MS: number = Date.UTC(2020, 0, 1);
 export const REVISIONS_PER_MS = 100;

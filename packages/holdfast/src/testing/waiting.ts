@@ -5,7 +5,7 @@
 import { sleep } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 
-export const PATIENCE_MS = 15_000;
+const PATIENCE_MS = 15_000;
 
 /** Resolves when `condition` is true. Checks it again after each turn of the event loop. */
 export async function eventually(

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { KeyValue } from '../../kv/transaction.ts';
 import { type Description, encodeDescription, parseLockRequest } from './lock-request.ts';
-import { findQueues } from './queues.ts';
+import { describeCandidates, findLockRequests, toQueues } from './queues.ts';
 
 type Entry = readonly [key: string, value: string | Description, lease?: bigint];
 
@@ -21,7 +21,8 @@ function toKv([key, value, lease = 0x7an]: Entry, at = 0): KeyValue {
 }
 
 function queuesOf(...entries: Entry[]) {
-  return findQueues(entries.map(toKv).reverse(), {
+  const kvs = entries.map(toKv).reverse();
+  return toQueues(describeCandidates(findLockRequests(kvs), kvs), {
     revision: 99,
     epochNumber: 2,
     tokenOffset: 1_000,

@@ -16,12 +16,6 @@ import {
   toLockRequest,
 } from './lock-request.ts';
 
-/** The queues among any keys, in the order of their names. Includes the locks and elections of etcd's clients. */
-export function findQueues(kvs: Iterable<KeyValue>, header: Header): Queue[] {
-  const all = [...kvs];
-  return toQueues(describeCandidates(findLockRequests(all), all), header);
-}
-
 /** Oldest first. */
 export function findLockRequests(kvs: readonly KeyValue[]): StoredLockRequest[] {
   return kvs

@@ -1,10 +1,10 @@
 /** Defines prom-client metrics whose values live elsewhere and are read at scrape time. */
 import type { Counter, Gauge, Registry } from 'prom-client';
 
-export type Labels = Readonly<Record<string, string>>;
+type Labels = Readonly<Record<string, string>>;
 
 /** A single value, a value for each set of labels, or `undefined` if the value is unknown. */
-export type Reading = number | undefined | Iterable<readonly [Labels, number]>;
+type Reading = number | undefined | Iterable<readonly [Labels, number]>;
 
 /** Bucket boundaries for all duration histograms, from 0.5 ms to 8 s. */
 export const SECONDS_BUCKETS: number[] = Array.from({ length: 15 }, (_, i) => 0.0005 * 2 ** i);

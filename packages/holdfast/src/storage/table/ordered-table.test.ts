@@ -1,9 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
-import { type Bytes, binaryString, fromBinaryString, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
 import { seededRandom } from '../../base/random.ts';
 import { OrderedTable } from './ordered-table.ts';
 import { RecordHeap } from './record-heap.ts';
+
+const fromBinaryString = (binary: string): Bytes => new Uint8Array(Buffer.from(binary, 'latin1'));
 
 /** The model: the same table as a plain `Map`. */
 class PlainTable {
