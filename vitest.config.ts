@@ -1,3 +1,4 @@
+import { fileURLToPath } from 'node:url';
 import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
@@ -61,7 +62,10 @@ const ALONE = [
 const LEFT_OUT = process.env.HOLDFAST_TEST_EXCLUDE?.split(',').filter(Boolean) ?? [];
 
 const config: ViteUserConfig = {
-  resolve: { conditions: ['holdfast/source'] },
+  resolve: {
+    conditions: ['holdfast/source'],
+    alias: { '#support': fileURLToPath(new URL('test/support', import.meta.url)) },
+  },
   ssr: { resolve: { conditions: ['holdfast/source'] } },
   test: {
     pool: 'forks',

@@ -2,6 +2,9 @@
  * Measures the console's initial load time with 10,000 held locks, and how much an open console and
  * its summaries slow down locking. Uses PostgreSQL unless you pass `--backend directory|redis`.
  */
+
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import {
   openBrowser,
@@ -10,8 +13,6 @@ import {
 } from '../test/experiments/as-documented/console/browser.ts';
 import { withBackend } from '../test/experiments/support/backends.ts';
 import { quantile } from '../test/experiments/support/child.ts';
-import { startPostgres } from '../test/support/servers/postgres.ts';
-import { startRedis } from '../test/support/servers/redis.ts';
 import { PROGRAM } from './console/designs.ts';
 import type { Work } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';

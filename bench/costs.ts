@@ -7,12 +7,12 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
+import { startPostgres } from '#support/servers/postgres.ts';
 import { connect } from '../packages/holdfast/src/client/client.ts';
 import { TTL_MS_DEFAULT } from '../packages/holdfast/src/client/session/sessions.ts';
 import type { Experiment } from '../scripts/experiment.ts';
 import { pack } from '../scripts/packed.mjs';
 import { quantile } from '../test/experiments/support/child.ts';
-import { startPostgres } from '../test/support/servers/postgres.ts';
 
 const RUNS = 15;
 const IDLE_S = 10;

@@ -8,10 +8,10 @@
  */
 
 import { Etcd3 } from 'etcd3';
+import { type Etcd, startEtcd } from '#support/servers/etcd.ts';
 import { openKv } from '../packages/etcd/test/kv/helpers.ts';
 import { connect } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
-import { type Etcd, startEtcd } from '../test/support/servers/etcd.ts';
 import {
   type Cycle,
   lockCycle,

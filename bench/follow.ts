@@ -5,11 +5,11 @@
  */
 import { fork } from 'node:child_process';
 import { resolve } from 'node:path';
+import { startPostgres } from '#support/servers/postgres.ts';
 import type { Context, Experiment, Results } from '../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../scripts/source.mjs';
 import { ask, nextMessage, quantile } from '../test/experiments/support/child.ts';
 import { installProgram } from '../test/experiments/support/conda.ts';
-import { startPostgres } from '../test/support/servers/postgres.ts';
 
 const ROUNDS = 15;
 /** Two processes of the same program can differ by several percent, so the rounds use several pairs. */

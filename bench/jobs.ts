@@ -7,10 +7,10 @@ import { execFile } from 'node:child_process';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { installProgram } from '../test/experiments/support/conda.ts';
-import { type Postgres, startPostgres } from '../test/support/servers/postgres.ts';
 import { noteIn } from './support/lock-clients.ts';
 
 const run = promisify(execFile);

@@ -8,12 +8,12 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
+import { freePort } from '#support/servers/daemon.ts';
 import type { Backend } from '../packages/holdfast/src/backend/contract.ts';
 import { DirectoryBackend } from '../packages/holdfast/src/backend/directory/backend.ts';
 import { LockClient } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { locate } from '../scripts/packages.mjs';
-import { freePort } from '../test/support/servers/daemon.ts';
 import { WAITERS } from './support/lock-clients.ts';
 import { measureOneLock, type OneLock } from './support/one-lock.ts';
 

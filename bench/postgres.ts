@@ -1,5 +1,5 @@
+import { startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
 import type { Experiment } from '../scripts/experiment.ts';
-import { startPgBouncer, startPostgres } from '../test/support/servers/postgres.ts';
 import { type Design, PROGRAM, TABLES } from './postgres/designs.ts';
 import type { Work } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';

@@ -3,8 +3,8 @@
  * locks at a time. Redis has no persistence.
  */
 
+import { startRedis, startReplica } from '#support/servers/redis.ts';
 import type { Experiment } from '../scripts/experiment.ts';
-import { startRedis, startReplica } from '../test/support/servers/redis.ts';
 import { type Design, PROGRAM } from './redis/designs.ts';
 import type { Work } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';

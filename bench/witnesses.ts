@@ -3,13 +3,13 @@
  * metadata. All results are medians.
  */
 
+import { startWitnesses } from '#support/servers/witnesses.ts';
 import { systemClock } from '../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../packages/holdfast/src/client/client.ts';
 import { RequestVerifier, signRequest } from '../packages/holdfast/src/guard/http/signatures.ts';
 import type { Certification } from '../packages/holdfast/src/model/certification.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
-import { startWitnesses } from '../test/support/servers/witnesses.ts';
 import { noteIn } from './support/lock-clients.ts';
 import { measureCommits } from './witnesses/commits.ts';
 

@@ -29,6 +29,8 @@ export async function compile() {
   }
   const noServices = join('scripts', 'no-services');
   cpSync(noServices, join(DIRECTORY, noServices), { recursive: true });
+  const manifest = { type: 'module', imports: { '#support/*.ts': './test/support/*.js' } };
+  writeFileSync(join(DIRECTORY, 'package.json'), JSON.stringify(manifest));
   for (const one of PUBLISHED) linkPackage(one);
   return join(DIRECTORY, 'scripts', 'runner.js');
 }

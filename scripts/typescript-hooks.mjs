@@ -7,6 +7,8 @@ import { fileURLToPath } from 'node:url';
 
 const CACHE = fileURLToPath(new URL('../.cache/source/', import.meta.url));
 const PACKAGES = new URL('../packages/', import.meta.url).href;
+const SUPPORT_ALIAS = '#support/';
+const SUPPORT = new URL('../test/support/', import.meta.url).href;
 const OPTIONS = {
   target: 'node20',
   jsx: 'automatic',
@@ -17,9 +19,11 @@ const OPTIONS = {
 
 /**
  * Resolves imports between our packages to their sources, even if the process was started without
- * the export condition.
+ * the export condition. It also resolves the `#support/` alias, which `imports` in `package.json`
+ * can't do, because it can't point outside a package.
  */
 export function resolve(name, context, next) {
+  if (name.startsWith(SUPPORT_ALIAS)) return next(name.replace(SUPPORT_ALIAS, SUPPORT), context);
   if (!context.parentURL?.startsWith(PACKAGES) || context.parentURL.endsWith('.js'))
     return next(name, context);
   return next(name, { ...context, conditions: ['holdfast/source', ...context.conditions] });

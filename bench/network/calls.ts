@@ -7,6 +7,7 @@ import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import mysql from 'mysql2/promise';
 import pg from 'pg';
+import { realRedlock } from '#support/real-redlock.ts';
 import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
 import {
   connect,
@@ -19,7 +20,6 @@ import {
   type Holdfast,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../scripts/experiment.ts';
-import { realRedlock } from '../../test/support/real-redlock.ts';
 import { RELEASE_LEASE, TAKE_LEASE } from '../postgres/designs.ts';
 import type { ServerName } from './servers.ts';
 

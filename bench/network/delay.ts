@@ -1,13 +1,8 @@
 /** Compiles and starts the latency proxy in delay.c. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
+import { COMMAND_MS_MAX, freePort, startDaemon, subdirectory } from '#support/servers/daemon.ts';
 import type { Context } from '../../scripts/experiment.ts';
-import {
-  COMMAND_MS_MAX,
-  freePort,
-  startDaemon,
-  subdirectory,
-} from '../../test/support/servers/daemon.ts';
 
 /** Returns a port that leads to the port `target`, with a round trip that is longer by `delayMs`. */
 export async function startDelay(

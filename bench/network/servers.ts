@@ -2,10 +2,10 @@
 import { Redis } from 'ioredis';
 import mysql from 'mysql2/promise';
 import pg from 'pg';
+import { startMysql } from '#support/servers/mysql.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import type { Context } from '../../scripts/experiment.ts';
-import { startMysql } from '../../test/support/servers/mysql.ts';
-import { startPostgres } from '../../test/support/servers/postgres.ts';
-import { startRedis } from '../../test/support/servers/redis.ts';
 import { TABLES } from '../postgres/designs.ts';
 
 export type ServerName = keyof typeof SERVERS;

@@ -1,8 +1,8 @@
 /** The Redis lock libraries to compare. All use a 10-second TTL and wait indefinitely. */
 import { Redis } from 'ioredis';
 import { Mutex } from 'redis-semaphore';
+import { realRedlock } from '#support/real-redlock.ts';
 import Adapter, { type Settings } from '../../packages/holdfast/src/integrations/redlock/index.ts';
-import { realRedlock } from '../../test/support/real-redlock.ts';
 import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;

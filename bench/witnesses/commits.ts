@@ -3,6 +3,8 @@
  * a sequencer on the directory backend.
  */
 
+import { filesLine } from '#support/metadata.ts';
+import { startWitnesses, type WitnessProcesses } from '#support/servers/witnesses.ts';
 import { fileKey, hashContent } from '../../packages/byzantine/src/metadata/commit.ts';
 import { guardMetadata } from '../../packages/byzantine/src/metadata/guard.ts';
 import { LogSequencer } from '../../packages/byzantine/src/metadata/sequencer.ts';
@@ -14,8 +16,6 @@ import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../scripts/experiment.ts';
 import { quantile } from '../../test/experiments/support/child.ts';
-import { filesLine } from '../../test/support/metadata.ts';
-import { startWitnesses, type WitnessProcesses } from '../../test/support/servers/witnesses.ts';
 
 export async function measureCommits(
   context: Context,

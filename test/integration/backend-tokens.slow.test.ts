@@ -6,6 +6,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { printed, runCommand } from '#support/commands.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import type { Backend } from '../../packages/holdfast/src/backend/contract.ts';
 import { copy } from '../../packages/holdfast/src/backend/copy.ts';
 import { openBackend } from '../../packages/holdfast/src/backend/open.ts';
@@ -15,10 +19,6 @@ import { command as advance } from '../../packages/holdfast/src/cli/store/advanc
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { revisionByClock } from '../../packages/holdfast/src/model/new-epoch.ts';
 import type { Token } from '../../packages/holdfast/src/model/token.ts';
-import { printed, runCommand } from '../support/commands.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startEtcd } from '../support/servers/etcd.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
 const URLS = {
   memory: async () => 'memory:',

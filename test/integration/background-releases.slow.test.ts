@@ -4,13 +4,13 @@ import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { installed } from '../support/servers/daemon.ts';
-import { startEtcd } from '../support/servers/etcd.ts';
-import { startPostgres } from '../support/servers/postgres.ts';
-import { startRedis } from '../support/servers/redis.ts';
 
 const SERVERS = { postgres: startPostgres, 'redis-server': startRedis, etcd: startEtcd };
 /** The client repeats a lost request only after a quarter of its TTL. */

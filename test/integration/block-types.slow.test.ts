@@ -3,8 +3,8 @@
  */
 import { readFileSync } from 'node:fs';
 import { beforeAll, expect, test } from 'vitest';
+import { checkBlockTypes } from '#support/block-types.ts';
 import { listPages } from '../../scripts/markdown.ts';
-import { checkBlockTypes } from '../support/block-types.ts';
 
 const PLANTED = `~~~ts
 // program.ts

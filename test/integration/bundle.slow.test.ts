@@ -7,8 +7,8 @@ import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { locate } from '../../scripts/packages.mjs';
-import { freshDirectory } from '../support/servers/daemon.ts';
 
 const PROGRAM = `
   import { connect } from ${JSON.stringify(new URL('../../packages/holdfast/src/index.ts', import.meta.url).pathname)};

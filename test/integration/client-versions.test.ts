@@ -1,8 +1,8 @@
 /** Checks that the table of tested clients is accurate. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
+import { findPins, readTestedClients } from '#support/client-versions.ts';
 import { listFiles } from '../../scripts/markdown.ts';
-import { findPins, readTestedClients } from '../support/client-versions.ts';
 
 const clients = readTestedClients();
 

@@ -3,9 +3,9 @@ import { execFile } from 'node:child_process';
 import { get } from 'node:http';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { type Demo, startDemo } from '#support/demo.ts';
 import type { StoryId } from '../../demo/protocol.ts';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/operator/console/protocol.ts';
-import { type Demo, startDemo } from '../support/demo.ts';
 
 vi.setConfig({ testTimeout: 180_000, hookTimeout: 300_000 });
 const PATIENTLY = { timeout: 90_000, interval: 100 };

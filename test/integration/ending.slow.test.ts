@@ -9,11 +9,11 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { bundled } from '../../scripts/bundled.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startEtcd } from '../support/servers/etcd.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
 const CLIENT = JSON.stringify(bundled('packages/holdfast/src/client/client.ts'));
 

@@ -1,6 +1,8 @@
 /** Quick checks of the example folders. `npm run prove -- examples` runs them all. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
+import { runExperiment } from '#support/run-experiment.ts';
+import { readTree } from '#support/source-tree.ts';
 import { load, names } from '../../scripts/catalog.ts';
 import {
   applyEdit,
@@ -8,8 +10,6 @@ import {
   packagesOf,
 } from '../experiments/as-documented/examples/support/folders.ts';
 import type { ExampleStory } from '../experiments/as-documented/examples/support/story.ts';
-import { runExperiment } from '../support/run-experiment.ts';
-import { readTree } from '../support/source-tree.ts';
 
 const read = (path: string): string => readFileSync(path, 'utf8');
 const files = [...readTree().values()];

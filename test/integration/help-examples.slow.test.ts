@@ -10,14 +10,14 @@ import { delimiter, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { waitUntilStored } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '#support/servers/etcd.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { loadProgram } from '../../packages/holdfast/src/cli/program.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/client/client.ts';
-import { waitUntilStored } from '../support/schedules.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../support/servers/etcd.ts';
-import { MAIN } from '../support/servers/holdfast.ts';
-import { startRedis } from '../support/servers/redis.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });

@@ -9,26 +9,26 @@ import { Transaction } from 'sequelize';
 import { type EntityManager, Repository } from 'typeorm';
 import * as transactional from 'typeorm-transactional';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
-import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
-import type { Foreign } from '../../packages/holdfast/src/database/orms/foreign.ts';
-import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
-import { connect, type LockClient } from '../../packages/holdfast/src/index.ts';
-import { ORMS } from '../support/orms/clients.ts';
+import { ORMS } from '#support/orms/clients.ts';
 import {
   IMPLICIT_ORMS,
   openMikroOrmContext,
   openNestjsCls,
   openSequelizeCls,
   openTypeormTransactional,
-} from '../support/orms/implicit.ts';
-import { type Library, openKnex, openTypeorm, type Sale } from '../support/orms/libraries.ts';
-import { CREATE_SALES, MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
-import { hasPostgres } from '../support/postgres-backend.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startMysql } from '../support/servers/mysql.ts';
-import { startPostgres } from '../support/servers/postgres.ts';
-import { eventually } from '../support/waiting.ts';
+} from '#support/orms/implicit.ts';
+import { type Library, openKnex, openTypeorm, type Sale } from '#support/orms/libraries.ts';
+import { CREATE_SALES, MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
+import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
+import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
+import type { Foreign } from '../../packages/holdfast/src/database/orms/foreign.ts';
+import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, type LockClient } from '../../packages/holdfast/src/index.ts';
 
 const DATABASES = [
   {

@@ -1,6 +1,14 @@
 /** Moves the locks from a guarded PostgreSQL database to another backend with `holdfast store copy --move`. */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { runCommand } from '#support/commands.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { openPool } from '#support/orms/database.ts';
+import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { holdfast } from '#support/servers/holdfast.ts';
+import { startRedis } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
 import { grantsSql } from '../../packages/holdfast/src/backend/postgres/schema.ts';
 import { command as copyCommand } from '../../packages/holdfast/src/cli/store/copy.ts';
 import {
@@ -8,14 +16,6 @@ import {
   type PostgresHoldfastOptions,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { stayInside } from '../suites/database/scene.ts';
-import { runCommand } from '../support/commands.ts';
-import { temporaryDirectory } from '../support/directory.ts';
-import { openPool } from '../support/orms/database.ts';
-import { hasPostgres, startClient, usePostgres } from '../support/postgres-backend.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { holdfast } from '../support/servers/holdfast.ts';
-import { startRedis } from '../support/servers/redis.ts';
-import { eventually } from '../support/waiting.ts';
 
 const nothing = () => {};
 

@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import { describe, expect, type TestContext, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { installed } from '../support/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { eventually } from '../support/waiting.ts';
 
 const EXAMPLE = /\/\/ shop\.ts\n(.*?)```/s.exec(
   readFileSync('docs/guides/frameworks.md', 'utf8'),

@@ -4,13 +4,13 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { Registry } from 'prom-client';
 import { beforeAll, expect, test } from 'vitest';
+import { runOnce } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
 import {
   findingMetrics,
   holdfastMetrics,
 } from '../../packages/holdfast/src/integrations/metrics.ts';
-import { runOnce } from '../support/schedules.ts';
-import { installed } from '../support/servers/daemon.ts';
 
 const DASHBOARD = 'docs/observability/dashboard.json';
 const ALERTS = 'docs/observability/alerts.yml';

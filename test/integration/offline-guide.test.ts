@@ -3,14 +3,14 @@ import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import * as offline from '../../packages/holdfast/src/client/offline/index.ts';
 import {
   createHoldfast,
   protectTable,
 } from '../../packages/holdfast/src/database/postgres/index.ts';
 import * as holdfast from '../../packages/holdfast/src/index.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   holdfast,

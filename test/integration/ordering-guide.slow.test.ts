@@ -7,15 +7,15 @@ import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import type { Holdfast, JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 import { replaceOnce } from '../experiments/as-documented/tutorials/reader.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { eventually } from '../support/waiting.ts';
 
 const BLOCKS = findBlocks(readFileSync('docs/guides/delays-and-ordering.md', 'utf8'));
 const [SCHEMA, SETUP, REMINDER, WEBHOOKS, DELIVERIES, REINDEX, TIMER, CANCEL, SNOOZE, PAYMENT] =

@@ -5,10 +5,10 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { freePortRange, freshDirectory, installed } from '#support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '#support/servers/etcd.ts';
 import { installPacked } from '../../scripts/packed.mjs';
 import { BYZANTINE, ETCD } from '../../scripts/workspaces.mjs';
-import { freePortRange, freshDirectory, installed } from '../support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../support/servers/etcd.ts';
 
 function node(cwd: string, ...args: string[]) {
   return spawnSync(process.execPath, args, { cwd, encoding: 'utf8', timeout: 50_000 });

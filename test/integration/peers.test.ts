@@ -7,9 +7,9 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
+import { CLIENTS_PAGE } from '#support/client-versions.ts';
+import { temporaryDirectory } from '#support/directory.ts';
 import { LIBRARY, OPTIONAL } from '../../scripts/workspaces.mjs';
-import { CLIENTS_PAGE } from '../support/client-versions.ts';
-import { temporaryDirectory } from '../support/directory.ts';
 
 const PEERS = Object.keys(LIBRARY.manifest.peerDependencies).filter(
   (name) => !OPTIONAL.some(({ manifest }) => manifest.name === name),

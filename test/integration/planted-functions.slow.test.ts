@@ -6,6 +6,10 @@
 import { spawnSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { asRole, openPool } from '#support/orms/database.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import {
   createHoldfast,
   protectTable,
@@ -20,10 +24,6 @@ import { takeOver } from '../../packages/holdfast/src/guard/migration/mark.ts';
 import { MigrationProxy } from '../../packages/holdfast/src/guard/migration/proxy.ts';
 import { connect } from '../../packages/holdfast/src/index.ts';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/operator/console/protocol.ts';
-import { asRole, openPool } from '../support/orms/database.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { MAIN } from '../support/servers/holdfast.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
 /**
  * Shadows every built-in function and operator with one that fails, and puts the copies first on the search path. A real

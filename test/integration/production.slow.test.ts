@@ -12,6 +12,10 @@ import { pipeline } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { beforeEach, describe, expect, it, onTestFinished, test, vi } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import {
@@ -29,10 +33,6 @@ import {
   openMemoryBackend,
 } from '../../packages/holdfast/src/testing/index.ts';
 import { bundled } from '../../scripts/bundled.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startEtcd } from '../support/servers/etcd.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { startProxy } from '../support/servers/proxy.ts';
 
 let directory: string;
 beforeEach(() => {

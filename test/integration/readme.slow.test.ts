@@ -5,11 +5,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { installPacked } from '../../scripts/packed.mjs';
-import { temporaryDirectory } from '../support/directory.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { startRedis } from '../support/servers/redis.ts';
 
 const CLEAN_EXIT = [0, null];
 

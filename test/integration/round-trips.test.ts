@@ -3,6 +3,8 @@
  * controls, because you can count their round trips by reading them.
  */
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
 import { CALLS, newName, type Side } from '../../bench/network/calls.ts';
 import {
   type Network,
@@ -12,8 +14,6 @@ import {
 } from '../../bench/network/servers.ts';
 import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { quantile } from '../experiments/support/child.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startProxy, type TcpProxy } from '../support/servers/proxy.ts';
 
 const WARM_UP_CALLS = 5;
 const COUNTED_CALLS = 21;

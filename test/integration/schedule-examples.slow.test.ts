@@ -10,12 +10,12 @@ import { tmpdir } from 'node:os';
 import { delimiter, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { makeOverdue } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { connect } from '../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { makeOverdue } from '../support/schedules.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { MAIN } from '../support/servers/holdfast.ts';
-import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
 const run = promisify(execFile);
 let home: string;

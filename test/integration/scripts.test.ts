@@ -1,12 +1,12 @@
 /** Tests the scripts that run tests and experiments. */
 import { existsSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
 import { parseArguments } from '../../scripts/arguments.ts';
 import { findEntries, KINDS, type Kind, load, names } from '../../scripts/catalog.ts';
 import { install, locate, missing } from '../../scripts/packages.mjs';
 import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
 import { closingLine, failureLines, skipLines, tally } from '../../scripts/tally.mjs';
-import { installed } from '../support/servers/daemon.ts';
 
 describe('arguments', () => {
   test('bare words are words, an option takes the next bare word as its value', () => {

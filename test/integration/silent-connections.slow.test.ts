@@ -5,15 +5,15 @@
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { ORMS } from '#support/orms/clients.ts';
+import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, type LockClient } from '../../packages/holdfast/src/index.ts';
-import { ORMS } from '../support/orms/clients.ts';
-import { MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
-import { hasPostgres } from '../support/postgres-backend.ts';
-import { installed } from '../support/servers/daemon.ts';
-import { startMysql } from '../support/servers/mysql.ts';
-import { startPostgres } from '../support/servers/postgres.ts';
 
 const DATABASES = [
   {

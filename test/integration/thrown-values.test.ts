@@ -2,6 +2,7 @@
 import { constants } from 'node:buffer';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { HOSTILE_VALUES, hostileValue } from '#support/thrown-values.ts';
 import { describeError } from '../../packages/holdfast/src/client/schedule/describe-error.ts';
 import { isStopError } from '../../packages/holdfast/src/client/stopping.ts';
 import * as mongodb from '../../packages/holdfast/src/database/mongodb/errors.ts';
@@ -17,7 +18,6 @@ import {
   HoldfastError,
   withOutcome,
 } from '../../packages/holdfast/src/model/errors.ts';
-import { HOSTILE_VALUES, hostileValue } from '../support/thrown-values.ts';
 
 const RUNS = { numRuns: 1_000 };
 

@@ -8,8 +8,8 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
 import { bundled } from '../../scripts/bundled.ts';
-import { temporaryDirectory } from '../support/directory.ts';
 
 const MAIN = 'packages/holdfast/src/cli/main.ts';
 /** No symbolic links, no replacement of an open file, and opening without sharing. The rules hold within one process. */

@@ -3,8 +3,8 @@
  * worst that a Byzantine backend can do.
  */
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
-import { turn } from '../../../test/support/waiting.ts';
-import { type LocalGroup, startLocalGroup } from '../../../test/support/witnesses.ts';
+import { turn } from '#support/waiting.ts';
+import { type LocalGroup, startLocalGroup } from '#support/witnesses.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { ManualClock, sleep } from '../../holdfast/src/base/clock.ts';
 import { connect } from '../../holdfast/src/client/client.ts';

@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
-import { listening } from '../../../test/support/listening.ts';
+import { listening } from '#support/listening.ts';
 import type { Backend } from '../../holdfast/src/backend/contract.ts';
 import { copy } from '../../holdfast/src/backend/copy.ts';
 import { DirectoryBackend } from '../../holdfast/src/backend/directory/backend.ts';

@@ -6,17 +6,17 @@ import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { failed, printed, runCommand } from '../../../test/support/commands.ts';
-import { temporaryDirectory, versions } from '../../../test/support/directory.ts';
-import { accepts, freePort, installed, startDaemon } from '../../../test/support/servers/daemon.ts';
-import { MAIN } from '../../../test/support/servers/holdfast.ts';
+import { failed, printed, runCommand } from '#support/commands.ts';
+import { temporaryDirectory, versions } from '#support/directory.ts';
+import { accepts, freePort, installed, startDaemon } from '#support/servers/daemon.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
 import {
   draftLease,
   startWitnesses,
   type WitnessProcess,
   type WitnessProcesses,
-} from '../../../test/support/servers/witnesses.ts';
+} from '#support/servers/witnesses.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { openBackend } from '../../holdfast/src/backend/open.ts';
 import type { Clock } from '../../holdfast/src/base/clock.ts';
 import { systemClock } from '../../holdfast/src/base/node/system.ts';

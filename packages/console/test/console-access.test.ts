@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { waitUntilStored } from '../../../test/support/schedules.ts';
+import { waitUntilStored } from '#support/schedules.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/index.ts';

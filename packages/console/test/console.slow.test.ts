@@ -16,14 +16,14 @@ import {
   onTestFinished,
   test,
 } from 'vitest';
+import { lockNetwork, NETWORK_LOCK_MS } from '#support/network-lock.ts';
+import { runOnce } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { clockWithoutTimeouts } from '#support/waiting.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
-import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
-import { runOnce } from '../../../test/support/schedules.ts';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
-import { startPostgres } from '../../../test/support/servers/postgres.ts';
-import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
 import type { Backend } from '../../holdfast/src/backend/contract.ts';
 import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';

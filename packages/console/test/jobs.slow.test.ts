@@ -3,13 +3,13 @@
 import pg from 'pg';
 import { type Browser, chromium } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import { lockNetwork, NETWORK_LOCK_MS } from '#support/network-lock.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { STORES } from '#support/stores/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
-import { temporaryDirectory } from '../../../test/support/directory.ts';
-import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
-import { hasPostgres } from '../../../test/support/postgres-backend.ts';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { STORES } from '../../../test/support/stores/index.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';

@@ -3,15 +3,10 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { listLockSchedules, makeOverdue, runOnce, YEARLY } from '#support/schedules.ts';
+import { freshDirectory, installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import {
-  listLockSchedules,
-  makeOverdue,
-  runOnce,
-  YEARLY,
-} from '../../../test/support/schedules.ts';
-import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
-import { startEtcd } from '../../../test/support/servers/etcd.ts';
 import { deferred } from '../src/base/deferred.ts';
 import { connect, type LockClient } from '../src/client/client.ts';
 import { removeLockSchedule } from '../src/operator/schedules.ts';

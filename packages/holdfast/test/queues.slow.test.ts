@@ -8,14 +8,10 @@ import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { PgBoss } from 'pg-boss';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import {
-  type Postgres,
-  postgresCommands,
-  startPostgres,
-} from '../../../test/support/servers/postgres.ts';
-import { type Redis, startRedis } from '../../../test/support/servers/redis.ts';
-import { within } from '../../../test/support/waiting.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { type Redis, startRedis } from '#support/servers/redis.ts';
+import { within } from '#support/waiting.ts';
 import { deferred } from '../src/base/deferred.ts';
 import { connect } from '../src/client/client.ts';
 import { createHoldfast } from '../src/database/postgres/index.ts';

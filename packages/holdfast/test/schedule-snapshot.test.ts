@@ -1,9 +1,9 @@
 /** Tests schedules when Redis reverts to its last snapshot after a crash, as it does by default. */
 
 import { expect, onTestFinished, test } from 'vitest';
-import { makeOverdue, waitForResult } from '../../../test/support/schedules.ts';
-import { installed } from '../../../test/support/servers/daemon.ts';
-import { startRedis } from '../../../test/support/servers/redis.ts';
+import { makeOverdue, waitForResult } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { connect } from '../src/client/client.ts';
 
 test.skipIf(!installed('redis-server'))(

@@ -11,10 +11,10 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, expect, test, vi } from 'vitest';
+import { makeOverdue, YEARLY } from '#support/schedules.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { simulate } from '../../../test/experiments/never-twice/cron/simulation.ts';
-import { makeOverdue, YEARLY } from '../../../test/support/schedules.ts';
-import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { command } from '../src/cli/schedules/cron.ts';
 import { connect } from '../src/client/client.ts';
 

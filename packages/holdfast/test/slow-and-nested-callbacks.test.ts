@@ -4,7 +4,7 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import { freshDirectory } from '../../../test/support/servers/daemon.ts';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { ManualClock } from '../src/base/clock.ts';
 import { connect, type LockClient } from '../src/client/client.ts';
 import type { Grant } from '../src/client/grant.ts';

@@ -20,13 +20,13 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
+import { waitUntilStored } from '#support/schedules.ts';
+import { eventually } from '#support/waiting.ts';
 import { consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
 import type { LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Effects } from '../../../packages/holdfast/src/model/jobs.ts';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { waitUntilStored } from '../../support/schedules.ts';
-import { eventually } from '../../support/waiting.ts';
 import { withBackend } from '../support/backends.ts';
 import { findFaults, inspectView } from './console/accessibility.ts';
 import { CUSTOMERS, startBilling } from './console/billing.ts';

@@ -10,9 +10,9 @@ import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path';
 import axe from 'axe-core';
 import type { Locator, Page } from 'playwright-core';
+import { type Demo, startDemo } from '#support/demo.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { type Demo, startDemo } from '../../support/demo.ts';
 import { inspectView } from './console/accessibility.ts';
 import { openBrowser } from './console/browser.ts';
 

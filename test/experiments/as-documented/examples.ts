@@ -5,8 +5,9 @@
  *
  * Select examples with `--only NAME,NAME`, or watch one with `npm run example -- NAME`.
  */
+
+import { Network, NO_NETWORK } from '#support/servers/network.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { Network, NO_NETWORK } from '../../support/servers/network.ts';
 import { checkTypes, EXAMPLES, installFor } from './examples/support/folders.ts';
 import type { ExampleStory } from './examples/support/story.ts';
 

@@ -11,9 +11,9 @@
  * reaches.
  */
 import { chmodSync, readFileSync } from 'node:fs';
+import { isTest } from '#support/source-tree.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { isTest } from '../../support/source-tree.ts';
 import { AREAS, type Area } from './mutants/areas.ts';
 import { Copy, listFiles, type Selection } from './mutants/copy.ts';
 import { chooseTests, readCoverage } from './mutants/coverage.ts';

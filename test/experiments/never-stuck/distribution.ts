@@ -12,10 +12,10 @@
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import { startRedis } from '#support/servers/redis.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import { withBackend } from '../support/backends.ts';
 import { startChild } from '../support/child.ts';
 import { NAMES, WRITE_EVERY_MS, Writes } from './distribution/writes.ts';

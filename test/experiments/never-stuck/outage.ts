@@ -8,6 +8,7 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { startEtcd } from '#support/servers/etcd.ts';
 import { openMemoryBackend } from '../../../packages/holdfast/src/backend/memory.ts';
 import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
@@ -17,7 +18,6 @@ import { faultyBackend } from '../../../packages/holdfast/src/testing/faults.ts'
 import { dropRequest, failWith } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { keepSession } from '../../suites/primitives/world.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
 import { checkRecovery, measureClose, measureLimits, type Outage } from './outage/measure.ts';
 
 const OUTAGE_MS = 300_000;

@@ -12,9 +12,9 @@
  * holds the lock without knowing. For databases, the control is a frozen holder without the guard.
  */
 
+import { startRedis } from '#support/servers/redis.ts';
 import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import { BACKEND_PACKAGES, withBackend } from '../support/backends.ts';
 import { type Case, GROUPS, isStuckWithoutNotices } from './progress/cases.ts';
 import { DATABASES } from './progress/databases.ts';

@@ -16,11 +16,11 @@ import { execFile, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import pg from 'pg';
+import type { Release } from '#support/later-release.ts';
+import { startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import type { Release } from '../../support/later-release.ts';
-import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
-import { eventually } from '../../support/waiting.ts';
 import type { Outcome } from './upgrade/worker.ts';
 
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));

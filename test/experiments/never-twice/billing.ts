@@ -11,9 +11,9 @@
  */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import { auditEnd, auditOpenCharges } from './billing/audit.ts';
 import { type Fault, strikeWorkers } from './billing/faults.ts';
 import { Operator } from './billing/operator.ts';

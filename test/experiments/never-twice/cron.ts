@@ -11,9 +11,9 @@
  * then writes its bill even though another process took over the run.
  */
 
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { FaultCounts } from '../../suites/simulation/network.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import { BACKEND_PACKAGES } from '../support/backends.ts';
 import { runOnDatabases } from './cron/databases.ts';
 import { compareHosts } from './cron/hosts.ts';

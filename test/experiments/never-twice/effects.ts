@@ -10,8 +10,8 @@
  * idempotency key protects against.
  */
 import assert from 'node:assert/strict';
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import type { Charge } from './jobs/application.ts';
 import * as cases from './jobs/charge-cases.ts';
 import { checkInDoubt, checkStored } from './jobs/charges.ts';

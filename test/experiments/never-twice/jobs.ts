@@ -8,8 +8,8 @@
  * `job.saveCheckpoint`.
  */
 import assert from 'node:assert/strict';
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import type { Import } from './jobs/application.ts';
 import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
 import * as cases from './jobs/import-cases.ts';

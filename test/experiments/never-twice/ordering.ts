@@ -7,9 +7,9 @@
  * stops injecting faults once an update is lost, so the control is much shorter.
  */
 import assert from 'node:assert/strict';
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import type { Scene } from './jobs/scene.ts';
 import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { checkPromises } from './ordering/checks.ts';

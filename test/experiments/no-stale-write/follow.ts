@@ -7,11 +7,11 @@
  */
 
 import { join } from 'node:path';
+import { openPool } from '#support/orms/database.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { openPool } from '../../support/orms/database.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
-import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import { startChild } from '../support/child.ts';
 import { CLIENTS, type Setting, TAKEOVERS, type Tally } from './follow/takeovers.ts';
 

@@ -7,9 +7,9 @@
  * before it fences.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { STORE_PACKAGES } from '#support/stores/index.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { STORE_PACKAGES } from '../../support/stores/index.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
 import { type Details, openSharedBackend, type TaskRun, Worker } from './interleavings/worker.ts';
 

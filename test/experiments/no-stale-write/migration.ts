@@ -13,12 +13,12 @@ import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { MAIN } from '../../support/servers/holdfast.ts';
-import { type Postgres, startPostgres } from '../../support/servers/postgres.ts';
-import { startProxy } from '../../support/servers/proxy.ts';
 import { DRIZZLE_KIT, KNEX, type Tool } from './migration/tools.ts';
 
 interface Case {

@@ -9,12 +9,12 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
+import { LocksWriter, SMALL_SEGMENT_BYTES } from '#support/locks-writer.ts';
 import { toHex } from '../../../packages/holdfast/src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { checkpointsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { LocksWriter, SMALL_SEGMENT_BYTES } from '../../support/locks-writer.ts';
 
 /** The kinds of files, by the start of their names, and the share of the flips that each gets. */
 const KINDS = { checkpoint: 0.5, journal: 1, epoch: 0.1 } as const;

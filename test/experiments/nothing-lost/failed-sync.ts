@@ -10,13 +10,13 @@
 import { spawnSync } from 'node:child_process';
 import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { Rows } from '../../../packages/holdfast/src/backend/directory/rows.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { segmentFile, segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { loadStore } from '../../../packages/holdfast/src/storage/file/load.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { LocksWriter } from '../../support/locks-writer.ts';
 
 const KEY = 'k';
 /**

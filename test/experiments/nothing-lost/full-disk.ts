@@ -19,13 +19,13 @@ import {
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { isNoSpace } from '../../../packages/holdfast/src/storage/file/errors.ts';
 import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { LocksWriter } from '../../support/locks-writer.ts';
 import type { Command, Counts, Work } from './durability/full-disk-load.ts';
 
 const DISK_MIB = 64;

@@ -6,12 +6,12 @@
  * the fuzzer must catch.
  */
 
+import { mebibytes, runChecked, selectTargets } from '#support/fuzz-checks.ts';
 import {
   fuzzRecords,
   recordsTargets,
 } from '../../../packages/holdfast/test/storage/fuzz-records.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { mebibytes, runChecked, selectTargets } from '../../support/fuzz-checks.ts';
 
 const SLOWEST_MS_MAX = 2_000;
 

@@ -10,15 +10,11 @@
  */
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { LocksWriter, SMALL_SEGMENT_BYTES, type WriterOptions } from '#support/locks-writer.ts';
 import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import {
-  LocksWriter,
-  SMALL_SEGMENT_BYTES,
-  type WriterOptions,
-} from '../../support/locks-writer.ts';
 import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type RunResult, start, strace, verify } from './durability/supervisor.ts';

@@ -15,12 +15,12 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { restore } from '../../../packages/holdfast/src/backend/directory/maintenance.ts';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { LocksWriter } from '../../support/locks-writer.ts';
 
 export const experiment: Experiment = {
   about: 'after an old backup is restored, new tokens are higher than every token issued before',

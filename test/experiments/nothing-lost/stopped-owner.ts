@@ -8,14 +8,10 @@
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { LocksWriter, SMALL_SEGMENT_BYTES, type WriterOptions } from '#support/locks-writer.ts';
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import {
-  LocksWriter,
-  SMALL_SEGMENT_BYTES,
-  type WriterOptions,
-} from '../../support/locks-writer.ts';
 import type { Script } from './durability/child.ts';
 import { inParallel } from './durability/in-parallel.ts';
 import { type Running, start, strace, verify } from './durability/supervisor.ts';

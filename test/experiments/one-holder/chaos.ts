@@ -18,11 +18,11 @@
  * balances.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { startMongoCluster } from '#support/servers/mongodb-cluster.ts';
+import { STORE_PACKAGES, type StoreName } from '#support/stores/index.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { startMongoCluster } from '../../support/servers/mongodb-cluster.ts';
-import { STORE_PACKAGES, type StoreName } from '../../support/stores/index.ts';
 import {
   BACKEND_PACKAGES,
   chooseBackends,

@@ -8,8 +8,8 @@
  * The control is keepalived, managing a second address on the same routers under the same faults.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { eventually } from '#support/waiting.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { eventually } from '../../support/waiting.ts';
 import { quantile } from '../support/child.ts';
 import { HOST_NEEDS, type HostCluster, startHosts } from '../support/hosts.ts';
 import { AddressLog } from './gateway/address-log.ts';

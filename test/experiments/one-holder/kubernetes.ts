@@ -8,13 +8,13 @@ import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
+import { accepts, stopProcess } from '#support/servers/daemon.ts';
+import { type Cluster, LEASES, startKubernetes } from '#support/servers/kubernetes.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
-import { accepts, stopProcess } from '../../support/servers/daemon.ts';
-import { type Cluster, LEASES, startKubernetes } from '../../support/servers/kubernetes.ts';
-import { startPostgres } from '../../support/servers/postgres.ts';
-import { eventually } from '../../support/waiting.ts';
 import { startChild } from '../support/child.ts';
 import type { CandidateEvent } from './kubernetes/candidate.ts';
 

@@ -10,8 +10,6 @@
  * The control is a second register that gets the same writes and accepts them all.
  */
 
-import { connect } from '../../../packages/holdfast/src/client/client.ts';
-import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import {
   killServer,
   type Postgres,
@@ -19,9 +17,11 @@ import {
   startPostgres,
   startStandby,
   stopReplication,
-} from '../../support/servers/postgres.ts';
-import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';
-import { eventually } from '../../support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
+import { eventually } from '#support/waiting.ts';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { WorkerPool } from './postgres/worker-pool.ts';
 
 const CLIENTS = 8;

@@ -9,16 +9,11 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { type Redis, startRedis, startReplica, startSentinel } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { startPostgres } from '../../support/servers/postgres.ts';
-import { startProxy } from '../../support/servers/proxy.ts';
-import {
-  type Redis,
-  startRedis,
-  startReplica,
-  startSentinel,
-} from '../../support/servers/redis.ts';
-import { eventually } from '../../support/waiting.ts';
 import { chooseRedis, REDIS_PACKAGES } from '../support/backends.ts';
 import { eviction, type Fault, failover, flush, restart, splitBrain } from './redis/faults.ts';
 import { Fleet, RECOVERY_MS_MAX, type Setup } from './redis/fleet.ts';

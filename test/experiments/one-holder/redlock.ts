@@ -4,8 +4,8 @@
  * `changeOver`.
  */
 import { Redis } from 'ioredis';
+import { countPaths, startRedis } from '#support/servers/redis.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
-import { countPaths, startRedis } from '../../support/servers/redis.ts';
 import { chooseRedis, REDIS_PACKAGES } from '../support/backends.ts';
 import { ask, startChild } from '../support/child.ts';
 import type { Count, Task } from './redis/counter.ts';

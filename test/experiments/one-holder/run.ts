@@ -15,12 +15,12 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
-import { MAIN } from '../../support/servers/holdfast.ts';
-import { eventually } from '../../support/waiting.ts';
 import { inParallel } from '../nothing-lost/durability/in-parallel.ts';
 
 export const experiment: Experiment = {

@@ -15,9 +15,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { delimiter, dirname, join, resolve } from 'node:path';
+import { CLIENTS_PAGE, findPins, readTestedClients } from '#support/client-versions.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { listFiles } from '../../../scripts/markdown.ts';
-import { CLIENTS_PAGE, findPins, readTestedClients } from '../../support/client-versions.ts';
 import { experiment as orms } from '../no-stale-write/orms.ts';
 import { installProgram } from '../support/conda.ts';
 

@@ -9,10 +9,10 @@
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { imitate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
+import { REDIS_PLATFORMS } from '#support/servers/redis-platforms.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
-import { imitate, POSTGRES_PLATFORMS } from '../../support/servers/postgres-platforms.ts';
-import { REDIS_PLATFORMS } from '../../support/servers/redis-platforms.ts';
 import { followTutorial, replaceOnce } from '../as-documented/tutorials/reader.ts';
 import { CONTROLS } from '../as-documented/tutorials.ts';
 

@@ -15,11 +15,11 @@ import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { build } from 'esbuild';
+import { freePort } from '#support/servers/daemon.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
 import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
-import { freePort } from '../../support/servers/daemon.ts';
-import { startPostgres } from '../../support/servers/postgres.ts';
 import { installProgram } from '../support/conda.ts';
 
 const CACHE = resolve('.cache/runtimes');

@@ -6,9 +6,9 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { startPostgres } from '#support/servers/postgres.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
-import { startPostgres } from '../../support/servers/postgres.ts';
 import { installProgram } from '../support/conda.ts';
 
 const SOURCES = 'test/experiments/portable/test-runners';

@@ -6,10 +6,10 @@
  */
 import { cpSync, readFileSync, symlinkSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
 import { installPacked } from '../../../scripts/packed.mjs';
-import { startPostgres } from '../../support/servers/postgres.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import { replaceOnce } from '../as-documented/tutorials/reader.ts';
 import { CONTROLS } from '../as-documented/tutorials.ts';
 import { followUnderWine } from './windows/tutorial.ts';

@@ -2,17 +2,17 @@
 import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Context } from '../../../scripts/experiment.ts';
-import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
+import { type Etcd, startEtcdCluster } from '#support/servers/etcd.ts';
 import {
   type Postgres,
   startPgBouncer,
   startPostgres,
   startStandby,
-} from '../../support/servers/postgres.ts';
-import { startProxy } from '../../support/servers/proxy.ts';
-import { startRedis, startRedisCluster, startReplica } from '../../support/servers/redis.ts';
-import { eventually } from '../../support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { startRedis, startRedisCluster, startReplica } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
+import type { Context } from '../../../scripts/experiment.ts';
 
 /** By name. Each resolves when the fault is over, and throws if it could not be made. */
 export type Faults = Readonly<Record<string, () => Promise<void>>>;

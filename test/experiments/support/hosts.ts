@@ -6,9 +6,9 @@ import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
+import { type Etcd, startEtcdCluster } from '#support/servers/etcd.ts';
+import { NETWORK_NEEDS, Network, NO_NETWORK } from '#support/servers/network.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { type Etcd, startEtcdCluster } from '../../support/servers/etcd.ts';
-import { NETWORK_NEEDS, Network, NO_NETWORK } from '../../support/servers/network.ts';
 
 export const HOST_NEEDS = { etcd: 'etcd-server', ...NETWORK_NEEDS } as const;
 

@@ -10,10 +10,10 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect as connectTo } from '../../../packages/holdfast/src/client/client.ts';
 import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
-import { MAIN } from '../../support/servers/holdfast.ts';
-import { eventually } from '../../support/waiting.ts';
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 180_000 });

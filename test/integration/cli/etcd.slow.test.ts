@@ -1,14 +1,14 @@
 /** Runs the CLI's commands against real etcd. */
 import { execFileSync } from 'node:child_process';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { failed, type Output, openTestStore, printed, runCommand } from '#support/commands.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { runProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import { revisionByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { failed, type Output, openTestStore, printed, runCommand } from '../../support/commands.ts';
-import { temporaryDirectory } from '../../support/directory.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
 
 const AHEAD = 2 ** 47;
 const BACKEND_ID = '5f0c93b1a4e7d260';

@@ -10,6 +10,14 @@ import { dirname, join, relative } from 'node:path';
 import pg from 'pg';
 import { Registry } from 'prom-client';
 import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { failed, runCommand } from '#support/commands.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { listLockSchedules, runOnce } from '#support/schedules.ts';
+import { freePort, installed } from '#support/servers/daemon.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { postgresCommands } from '#support/servers/postgres.ts';
+import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
@@ -28,14 +36,6 @@ import {
   type Overview,
 } from '../../../packages/holdfast/src/operator/console/protocol.ts';
 import type { FindingKind } from '../../../packages/holdfast/src/operator/diagnosis/findings.ts';
-import { failed, runCommand } from '../../support/commands.ts';
-import { temporaryDirectory } from '../../support/directory.ts';
-import { listLockSchedules, runOnce } from '../../support/schedules.ts';
-import { freePort, installed } from '../../support/servers/daemon.ts';
-import { startMysql } from '../../support/servers/mysql.ts';
-import { postgresCommands } from '../../support/servers/postgres.ts';
-import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
-import { STORES, type StoreName } from '../../support/stores/index.ts';
 
 type Guard = Holdfast<unknown>;
 

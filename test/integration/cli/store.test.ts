@@ -2,6 +2,8 @@
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
+import { failed, printed, runCommand } from '#support/commands.ts';
+import { member, put, temporaryDirectory, versions } from '#support/directory.ts';
 import { DirectoryBackend } from '../../../packages/holdfast/src/backend/directory/backend.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { command as adopt } from '../../../packages/holdfast/src/cli/store/adopt.ts';
@@ -9,8 +11,6 @@ import { command as backup } from '../../../packages/holdfast/src/cli/store/back
 import { command as copy } from '../../../packages/holdfast/src/cli/store/copy.ts';
 import { command as restore } from '../../../packages/holdfast/src/cli/store/restore.ts';
 import { command as verify } from '../../../packages/holdfast/src/cli/store/verify.ts';
-import { failed, printed, runCommand } from '../../support/commands.ts';
-import { member, put, temporaryDirectory, versions } from '../../support/directory.ts';
 
 const AHEAD = 2 ** 47;
 const NAME = '5f0c93b1a4e7d260';

@@ -8,6 +8,10 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { asRole } from '#support/orms/database.ts';
+import { hasPostgres, startClient } from '#support/postgres-backend.ts';
+import { runOnce } from '#support/schedules.ts';
+import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
@@ -15,10 +19,6 @@ import { createHoldfast as createSqliteHoldfast } from '../../../packages/holdfa
 import { followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
-import { asRole } from '../../support/orms/database.ts';
-import { hasPostgres, startClient } from '../../support/postgres-backend.ts';
-import { runOnce } from '../../support/schedules.ts';
-import { eventually } from '../../support/waiting.ts';
 import { FAILURE, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const)(

@@ -2,6 +2,10 @@
 
 import { execFileSync } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { ORMS } from '#support/orms/clients.ts';
+import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
+import type { Library } from '#support/orms/libraries.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { captureContexts } from '../../../packages/holdfast/src/base/node/async-context.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
@@ -9,10 +13,6 @@ import { createHoldfast } from '../../../packages/holdfast/src/database/postgres
 import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
-import { ORMS } from '../../support/orms/clients.ts';
-import { IMPLICIT_ORMS } from '../../support/orms/implicit.ts';
-import type { Library } from '../../support/orms/libraries.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import { FAILURE, type Guard, outcomeOf, STALE, useShop } from './shop.ts';
 
 const asOtherRequest = captureContexts();

@@ -7,6 +7,8 @@ import { AsyncResource } from 'node:async_hooks';
 import { PassThrough } from 'node:stream';
 import { Kysely, PostgresDialect } from 'kysely';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { openMikroOrm } from '#support/orms/libraries.ts';
+import { connectPg, hasPostgres, startClient } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   createHoldfast,
@@ -14,8 +16,6 @@ import {
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { followQueries } from '../../../packages/holdfast/src/follow/index.ts';
-import { openMikroOrm } from '../../support/orms/libraries.ts';
-import { connectPg, hasPostgres, startClient } from '../../support/postgres-backend.ts';
 import { loadCopyOfPg, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 describe.skipIf(!hasPostgres)('follow', () => {

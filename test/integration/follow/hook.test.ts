@@ -12,6 +12,10 @@ import {
 } from '@opentelemetry/sdk-trace-base';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { openPrisma } from '#support/orms/libraries.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { listLockSchedules, makeOverdue, YEARLY } from '#support/schedules.ts';
+import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   Cron,
@@ -19,10 +23,6 @@ import {
   DefineJob,
   HoldfastModule,
 } from '../../../packages/holdfast/src/integrations/nestjs.ts';
-import { openPrisma } from '../../support/orms/libraries.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
-import { listLockSchedules, makeOverdue, YEARLY } from '../../support/schedules.ts';
-import { eventually } from '../../support/waiting.ts';
 import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
 
 describe.skipIf(!hasPostgres)('follow', () => {

@@ -6,13 +6,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import fastq from 'fastq';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   protectTable,
   unprotectTable,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { CanFollow } from '../../../packages/holdfast/src/follow/index.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import { outcomeOf, useShop } from './shop.ts';
 
 const REJECTED = { code: 'not-acquired', outcome: 'rejected' };

@@ -9,6 +9,8 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, onTestFinished } from 'vitest';
+import { asRole, customersOf, openPool, prepareShop } from '#support/orms/database.ts';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import {
   createHoldfast,
   type Holdfast,
@@ -17,8 +19,6 @@ import {
 import { type CanFollow, followQueries } from '../../../packages/holdfast/src/follow/index.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { asRole, customersOf, openPool, prepareShop } from '../../support/orms/database.ts';
-import { type Postgres, startPostgres } from '../../support/servers/postgres.ts';
 
 export type Guard = Holdfast<unknown>;
 export const FAILURE = new Error('the work has failed');

@@ -7,11 +7,11 @@ import pg from 'pg';
 import { from as copyFrom, to as copyTo } from 'pg-copy-streams';
 import QueryStream from 'pg-query-stream';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { connectPg, hasPooler, hasPostgres } from '#support/postgres-backend.ts';
+import { startPgBouncer, startStandby } from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { eventually, within } from '#support/waiting.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { connectPg, hasPooler, hasPostgres } from '../../support/postgres-backend.ts';
-import { startPgBouncer, startStandby } from '../../support/servers/postgres.ts';
-import { startProxy } from '../../support/servers/proxy.ts';
-import { eventually, within } from '../../support/waiting.ts';
 import { FAILURE, INSERT, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 type Use = (client: pg.Client, seat: string) => Promise<unknown>;

@@ -2,12 +2,12 @@
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { listening } from '#support/listening.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '#support/servers/etcd.ts';
+import { PASSWORD, requireLogins } from '#support/servers/etcd-users.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { lockApiHandler, toNodeHandler } from '../../../packages/holdfast/src/http/index.ts';
-import { listening } from '../../support/listening.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../support/servers/etcd.ts';
-import { PASSWORD, requireLogins } from '../../support/servers/etcd-users.ts';
 import { Caller } from './caller.ts';
 import { killWhileWaiting } from './killed-replica.ts';
 

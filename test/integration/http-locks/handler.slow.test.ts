@@ -6,6 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import express from 'express';
 import { afterEach, expect, test, vi } from 'vitest';
+import { listening } from '#support/listening.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Operation, Result } from '../../../packages/holdfast/src/backend/contract.ts';
 import { copy } from '../../../packages/holdfast/src/backend/copy.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
@@ -17,8 +19,6 @@ import {
   lockApiHandler,
   toNodeHandler,
 } from '../../../packages/holdfast/src/http/index.ts';
-import { listening } from '../../support/listening.ts';
-import { eventually } from '../../support/waiting.ts';
 import { Caller, OPENAPI, schemaErrors } from './caller.ts';
 
 const name = 'orders/1';

@@ -1,6 +1,6 @@
 /** A lock API replica that runs in a separate process, and dies without closing its sessions. */
-import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
-import { eventually } from '../../support/waiting.ts';
+import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
+import { eventually } from '#support/waiting.ts';
 import { Caller } from './caller.ts';
 
 interface Wait {

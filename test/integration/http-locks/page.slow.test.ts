@@ -11,12 +11,12 @@ import { pipeline } from 'node:stream';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
-import { eventually } from '../../support/waiting.ts';
 
 const PAGE = readFileSync('docs/guides/other-languages.md', 'utf8');
 const isInstalled =

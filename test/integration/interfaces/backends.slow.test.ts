@@ -6,6 +6,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { RECHECK_MS } from '../../../packages/holdfast/src/backend/database/listener.ts';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import {
@@ -15,11 +20,6 @@ import {
 } from '../../../packages/holdfast/src/index.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { temporaryDirectory } from '../../support/directory.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { startEtcd } from '../../support/servers/etcd.ts';
-import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import type { Actions } from './peer.ts';
 
 async function startDirectory() {

@@ -6,15 +6,15 @@ import PQueue from 'p-queue';
 import type pg from 'pg';
 import { defer, lastValueFrom } from 'rxjs';
 import { afterAll, beforeAll, type TestContext } from 'vitest';
+import { openPool } from '#support/orms/database.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   createHoldfast,
   type Holdfast,
   type PostgresHoldfastOptions,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { openPool } from '../../support/orms/database.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
-import { type Postgres, startPostgres } from '../../support/servers/postgres.ts';
 
 export type Wrap = <T>(task: () => Promise<T>) => Promise<T>;
 

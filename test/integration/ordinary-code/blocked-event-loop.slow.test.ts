@@ -3,9 +3,9 @@ import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import { describe, type TestContext, test } from 'vitest';
+import { freshDirectory, installed } from '#support/servers/daemon.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { freshDirectory, installed } from '../../support/servers/daemon.ts';
-import { STORES, type StoreName } from '../../support/stores/index.ts';
 import { times } from './app.ts';
 import type { Message, Settings } from './cpu-worker.ts';
 

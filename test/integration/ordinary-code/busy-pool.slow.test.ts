@@ -2,13 +2,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest';
+import { openPool } from '#support/orms/database.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import { KEEP_ALIVE } from '../../../packages/holdfast/src/database/postgres/gate.ts';
-import { openPool } from '../../support/orms/database.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 import { barrier, type Replica, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();

@@ -1,7 +1,7 @@
 /** A replica with default settings whose job blocks the event loop. It reports each step it computes, and each log entry. */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { STORES, type StoreName } from '../../support/stores/index.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
 
 export interface Settings {
   readonly store: StoreName;

@@ -1,8 +1,8 @@
 /** Calls made from inside a callback, through the libraries that applications put in between. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, test } from 'vitest';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import { barrier, LIBRARIES, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();

@@ -1,8 +1,8 @@
 /** Jobs whose writes keep failing, with default settings. They must fail or be reported, and never retry in silence. */
 import { describe, type TestContext, test } from 'vitest';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { diagnose } from '../../../packages/holdfast/src/operator/diagnosis/diagnose.ts';
 import { findStores } from '../../../packages/holdfast/src/operator/stores.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import { usePostgres } from './app.ts';
 
 const startApp = usePostgres();

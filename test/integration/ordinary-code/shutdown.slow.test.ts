@@ -3,9 +3,9 @@
  * so these tests run one at a time.
  */
 import { describe, type TestContext, test } from 'vitest';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../packages/holdfast/src/index.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
 
 const startApp = usePostgres();

@@ -7,6 +7,11 @@ import { PGLiteSocketServer } from '@electric-sql/pglite-socket';
 import mysql from 'mysql2/promise';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { runCommand } from '#support/commands.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { killServer, postgresCommands } from '#support/servers/postgres.ts';
+import { imitate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
@@ -14,11 +19,6 @@ import {
   createHoldfast as createPostgresHoldfast,
   type Holdfast,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { runCommand } from '../../support/commands.ts';
-import { installed } from '../../support/servers/daemon.ts';
-import { startMysql } from '../../support/servers/mysql.ts';
-import { killServer, postgresCommands } from '../../support/servers/postgres.ts';
-import { imitate, POSTGRES_PLATFORMS } from '../../support/servers/postgres-platforms.ts';
 
 function openPool(connectionString: string, options: pg.PoolConfig = {}): pg.Pool {
   const pool = new pg.Pool({ connectionString, ...options }).on('error', () => {});

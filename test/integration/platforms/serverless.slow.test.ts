@@ -19,6 +19,9 @@ import {
   test,
   vi,
 } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { CLEANUP_MS_MAX, isServerless } from '../../../packages/holdfast/src/client/serverless.ts';
@@ -34,9 +37,6 @@ import {
   openMemoryBackend,
 } from '../../../packages/holdfast/src/testing/index.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { installed } from '../../support/servers/daemon.ts';
-import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 
 /** A server needs a moment to notice a closed connection. */
 const NOTICE_MS_MAX = 5_000;

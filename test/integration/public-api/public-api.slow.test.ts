@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { installPacked } from '../../../scripts/packed.mjs';
 import { tool } from '../../../scripts/tool.mjs';
-import { installed } from '../../support/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
-import { startRedis } from '../../support/servers/redis.ts';
 
 const FILES = ['program.ts', 'misuse.ts'];
 const compilerOptions = {

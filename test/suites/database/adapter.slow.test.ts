@@ -1,9 +1,9 @@
 import type pg from 'pg';
 import { describe } from 'vitest';
+import { pgAdapter, type Sql } from '#support/guards/databases.ts';
+import { ORMS } from '#support/orms/clients.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/adapter/holdfast.ts';
-import { pgAdapter, type Sql } from '../../support/guards/databases.ts';
-import { ORMS } from '../../support/orms/clients.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
 import type { OpenClient } from './pair.ts';
 import { runSuite } from './run.ts';
 import { startPostgresShop, toClient } from './sql.ts';

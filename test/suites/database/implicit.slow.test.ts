@@ -1,7 +1,7 @@
 import { describe } from 'vitest';
-import { IMPLICIT_ORMS } from '../../support/orms/implicit.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
-import { installed } from '../../support/servers/daemon.ts';
+import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { runSuite } from './run.ts';
 import { startMysqlShop, startPostgresShop, toClients } from './sql.ts';
 

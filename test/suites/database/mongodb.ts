@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { Mongoose } from 'mongoose';
+import { startMongo } from '#support/servers/mongodb.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/mongodb/index.ts';
-import { startMongo } from '../../support/servers/mongodb.ts';
 import type { DatabaseClient, OpenClient, Server } from './pair.ts';
 
 const SLEEP = 'sleep(60000)';

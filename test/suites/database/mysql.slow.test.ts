@@ -1,6 +1,6 @@
 import { describe } from 'vitest';
-import { MYSQL_ORMS } from '../../support/orms/mysql-clients.ts';
-import { installed } from '../../support/servers/daemon.ts';
+import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { runSuite } from './run.ts';
 import { startMysqlShop, toClients } from './sql.ts';
 

@@ -2,8 +2,9 @@
  * The interface that each database and client implements for this suite. They all store sales and
  * counters.
  */
+
+import type { Sale } from '#support/orms/libraries.ts';
 import type { Holdfast, HoldfastOptions } from '../../../packages/holdfast/src/index.ts';
-import type { Sale } from '../../support/orms/libraries.ts';
 
 /** What a case can need, and the databases or clients that lack it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
 export const LACKS = {

@@ -1,6 +1,6 @@
 import { describe } from 'vitest';
-import { ORMS } from '../../support/orms/clients.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
+import { ORMS } from '#support/orms/clients.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { runSuite } from './run.ts';
 import { startPostgresShop, toClients } from './sql.ts';
 

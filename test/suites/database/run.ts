@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, test } from 'vitest';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
-import { freshDirectory } from '../../support/servers/daemon.ts';
 import { CALLBACK_CASES } from './cases/callbacks.ts';
 import { GRANT_CASES } from './cases/grants.ts';
 import { HANDLE_CASES } from './cases/handle.ts';

@@ -3,13 +3,13 @@
  * can share a server.
  */
 import assert from 'node:assert/strict';
+import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
   Holdfast,
   HoldfastOptions,
   LockClient,
 } from '../../../packages/holdfast/src/index.ts';
-import { eventually } from '../../support/waiting.ts';
 import type { DatabaseClient, Feature, Server } from './pair.ts';
 
 export type Guard = Holdfast<unknown>;

@@ -1,13 +1,13 @@
 /** PostgreSQL and MySQL fixtures, with default settings and a user who only owns one database. */
 import { createConnection, createPool, type RowDataPacket } from 'mysql2/promise';
+import { ORMS } from '#support/orms/clients.ts';
+import { asRole, customersOf, openPool } from '#support/orms/database.ts';
+import type { Library } from '#support/orms/libraries.ts';
+import { CREATE_SALES, MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { ORMS } from '../../support/orms/clients.ts';
-import { asRole, customersOf, openPool } from '../../support/orms/database.ts';
-import type { Library } from '../../support/orms/libraries.ts';
-import { CREATE_SALES, MYSQL_ORMS } from '../../support/orms/mysql-clients.ts';
-import { startMysql } from '../../support/servers/mysql.ts';
-import { startPostgres } from '../../support/servers/postgres.ts';
 import type { OpenClient, Server } from './pair.ts';
 import { nothing } from './scene.ts';
 

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
+import type { Sale } from '#support/orms/libraries.ts';
+import { freshDirectory } from '#support/servers/daemon.ts';
+import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
-import type { Sale } from '../../support/orms/libraries.ts';
-import { freshDirectory } from '../../support/servers/daemon.ts';
-import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import type { OpenClient, Server } from './pair.ts';
 
 const unused = () => assert.fail('only work that awaits needs this');

@@ -1,5 +1,5 @@
 import { describe } from 'vitest';
-import { installed } from '../../support/servers/daemon.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { startMysqlShop } from '../database/sql.ts';
 import { runSuite } from './run.ts';
 

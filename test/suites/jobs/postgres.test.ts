@@ -1,5 +1,5 @@
 import { describe } from 'vitest';
-import { hasPostgres } from '../../support/postgres-backend.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
 import { startPostgresShop } from '../database/sql.ts';
 import { runSuite } from './run.ts';
 

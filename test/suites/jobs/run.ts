@@ -4,7 +4,7 @@
  */
 import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
-import { freshDirectory } from '../../support/servers/daemon.ts';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
 import { BROWSER_CASES } from './cases/browser.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
   EffectReport,
@@ -14,7 +15,6 @@ import type {
 } from '../../../packages/holdfast/src/index.ts';
 import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts';
 import { remove, update } from '../../../packages/holdfast/src/jobs/store/statements.ts';
-import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';
 import type { Feature, Server } from '../database/pair.ts';
 import type { Guard } from '../database/scene.ts';
 import { Replica } from './replica.ts';

@@ -1,6 +1,8 @@
 /** Checks that each database implements the job statements according to their contract. */
 import { randomUUID } from 'node:crypto';
 import { beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { newJob } from '../../../packages/holdfast/src/jobs/job-rows.ts';
 import { COLUMNS, type JobRow } from '../../../packages/holdfast/src/jobs/store/schema.ts';
 import {
@@ -21,8 +23,6 @@ import {
   updateReturning,
   type Where,
 } from '../../../packages/holdfast/src/jobs/store/statements.ts';
-import { hasPostgres } from '../../support/postgres-backend.ts';
-import { installed } from '../../support/servers/daemon.ts';
 import { startMongoShop } from '../database/mongodb.ts';
 import type { Server } from '../database/pair.ts';
 import { stayInside } from '../database/scene.ts';

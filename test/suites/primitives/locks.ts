@@ -1,9 +1,9 @@
 /** Tests locks, including inspecting and breaking them. */
 
+import { eventually } from '#support/waiting.ts';
 import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { dropResponse, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
-import { eventually } from '../../support/waiting.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type PrimitiveCase, trackSettlement, type World } from './world.ts';
 

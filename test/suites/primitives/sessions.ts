@@ -1,7 +1,7 @@
 /** Tests session renewal and lost leases. */
 
+import { statsOf } from '#support/client-stats.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
-import { statsOf } from '../../support/client-stats.ts';
 import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import type { PrimitiveCase, World } from './world.ts';
 

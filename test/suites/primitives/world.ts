@@ -4,6 +4,7 @@
  * expire.
  */
 
+import { turn } from '#support/waiting.ts';
 import type { Backend } from '../../../packages/holdfast/src/backend/contract.ts';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
@@ -15,7 +16,6 @@ import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import type { Message, Send } from '../../../packages/holdfast/src/testing/backend-wrapper.ts';
 import { FaultyWrapper } from '../../../packages/holdfast/src/testing/faults.ts';
 import { type InstalledFault, lost } from '../../../packages/holdfast/src/testing/injector.ts';
-import { turn } from '../../support/waiting.ts';
 import { fail } from '../expect.ts';
 
 /** A store for one case. */

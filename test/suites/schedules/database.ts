@@ -4,14 +4,14 @@
  */
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { freshDirectory } from '#support/servers/daemon.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
+import type { Notes } from '#support/stores/notes.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { Transaction } from '../../../packages/holdfast/src/database/transaction.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import type { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
-import { freshDirectory } from '../../support/servers/daemon.ts';
-import { STORES, type StoreName } from '../../support/stores/index.ts';
-import type { Notes } from '../../support/stores/notes.ts';
-import { eventually } from '../../support/waiting.ts';
 import { testCommonBehaviour } from './common.ts';
 import {
   BEGIN_MS,

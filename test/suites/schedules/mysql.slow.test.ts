@@ -1,5 +1,5 @@
 import { describe } from 'vitest';
-import { installed } from '../../support/servers/daemon.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';
 
 describe.skipIf(!installed('mariadbd'))('holdfast.schedule on MySQL', () =>

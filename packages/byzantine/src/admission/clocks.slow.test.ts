@@ -3,10 +3,10 @@
  * share one clock, and each holder has its own backend.
  */
 import { expect, onTestFinished, test } from 'vitest';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
-import { draftLease } from '../../../../test/support/servers/witnesses.ts';
-import { turn } from '../../../../test/support/waiting.ts';
-import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { draftLease } from '#support/servers/witnesses.ts';
+import { turn } from '#support/waiting.ts';
+import { startLocalGroup } from '#support/witnesses.ts';
 import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';

@@ -1,7 +1,7 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { turn } from '../../../../test/support/waiting.ts';
-import { type LocalGroup, startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { turn } from '#support/waiting.ts';
+import { type LocalGroup, startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../holdfast/src/base/node/ed25519.ts';
 import type { LeaseClaims } from '../../../holdfast/src/model/certification.ts';

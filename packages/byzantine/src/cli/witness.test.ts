@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { failed, runCommand } from '../../../../test/support/commands.ts';
+import { failed, runCommand } from '#support/commands.ts';
 import { EXIT } from '../../../holdfast/src/cli/exit-codes.ts';
 import { command } from './witness.ts';
 

@@ -3,8 +3,8 @@
  * `prove witnesses` covers more attacks.
  */
 import { expect, onTestFinished, test } from 'vitest';
-import { filesLine, propose } from '../../../../test/support/metadata.ts';
-import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { filesLine, propose } from '#support/metadata.ts';
+import { startLocalGroup } from '#support/witnesses.ts';
 import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';

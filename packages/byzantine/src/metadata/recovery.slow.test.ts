@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
-import { filesLine } from '../../../../test/support/metadata.ts';
-import { startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { filesLine } from '#support/metadata.ts';
+import { startLocalGroup } from '#support/witnesses.ts';
 import { deferred } from '../../../holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';

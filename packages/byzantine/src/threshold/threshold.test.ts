@@ -2,7 +2,7 @@
 
 import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, expect, test, vi } from 'vitest';
-import { type Sent, startLocalGroup } from '../../../../test/support/witnesses.ts';
+import { type Sent, startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { endorse, writeCertificate } from '../admission/certificates.ts';
 import { toBase64 } from '../note.ts';

@@ -4,7 +4,7 @@
  */
 
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { turn } from '../../../../test/support/waiting.ts';
+import { turn } from '#support/waiting.ts';
 import {
   isTransient,
   type Mode,

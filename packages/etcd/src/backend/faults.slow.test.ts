@@ -3,10 +3,10 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Etcd, etcdUrl, startEtcd } from '../../../../test/support/servers/etcd.ts';
-import { startProxy } from '../../../../test/support/servers/proxy.ts';
-import { within } from '../../../../test/support/waiting.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, etcdUrl, startEtcd } from '#support/servers/etcd.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { within } from '#support/waiting.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { systemRandom } from '../../../holdfast/src/base/node/system.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';

@@ -1,7 +1,7 @@
 /** Tests locks whose name is also a key prefix for unrelated data. */
 
 import { expect, it, onTestFinished } from 'vitest';
-import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
+import { clockWithoutTimeouts } from '#support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { LockClient, type LockClientOptions } from '../../../holdfast/src/client/client.ts';
 import { createFakeKv } from '../../test/kv/fake-kv.ts';

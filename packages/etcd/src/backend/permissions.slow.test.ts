@@ -6,9 +6,9 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect, type LockClient } from 'holdfast';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { runOnce } from '../../../../test/support/schedules.ts';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Etcd, etcdctl, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { runOnce } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, etcdctl, startEtcd } from '#support/servers/etcd.ts';
 
 const NAME = 'orders/42';
 const PRIMITIVES: Readonly<Record<string, (locks: LockClient) => Promise<unknown>>> = {

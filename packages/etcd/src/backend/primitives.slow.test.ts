@@ -3,12 +3,12 @@
  * also run on a three-member cluster.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd, startEtcdCluster } from '#support/servers/etcd.ts';
 import { primitiveCases } from '../../../../test/suites/primitives/cases.ts';
 import { advanceRealTime } from '../../../../test/suites/primitives/real-time.ts';
 import { runPrimitiveCase } from '../../../../test/suites/primitives/run.ts';
 import type { OpenFixture, PrimitiveCase } from '../../../../test/suites/primitives/world.ts';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { startEtcd, startEtcdCluster } from '../../../../test/support/servers/etcd.ts';
 import { systemClock } from '../../../holdfast/src/base/node/system.ts';
 import { open } from './open.ts';
 

@@ -7,15 +7,10 @@ import { pipeline } from 'node:stream';
 import { setTimeout } from 'node:timers/promises';
 import type { EtcdOptions } from 'holdfast';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { freePort, installed } from '../../../../test/support/servers/daemon.ts';
-import {
-  etcdctl,
-  etcdUrl,
-  startEtcd,
-  startEtcdCluster,
-} from '../../../../test/support/servers/etcd.ts';
-import { startProxy } from '../../../../test/support/servers/proxy.ts';
-import { within } from '../../../../test/support/waiting.ts';
+import { freePort, installed } from '#support/servers/daemon.ts';
+import { etcdctl, etcdUrl, startEtcd, startEtcdCluster } from '#support/servers/etcd.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { within } from '#support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { openKv, putKey, readKeys } from '../../test/kv/helpers.ts';

@@ -2,8 +2,8 @@
 import { connect, HoldfastError } from 'holdfast';
 import { utf8 } from 'holdfast/internal';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Etcd, etcdUrl, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, etcdUrl, startEtcd } from '#support/servers/etcd.ts';
 import { openKv, putKey, readKeys, readRevision } from '../../test/kv/helpers.ts';
 import type { Kv } from '../kv/contract.ts';
 import { tokenAt } from '../kv/token.ts';

@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { connect, createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
 import { openKv, putKey } from '../../test/kv/helpers.ts';
 import { readHealth } from './health.ts';
 

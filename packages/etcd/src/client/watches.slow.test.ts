@@ -3,9 +3,9 @@
 import { connect, type EtcdOptions } from 'holdfast';
 import { text, utf8 } from 'holdfast/internal';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Etcd, etcdctl, etcdUrl, startEtcd } from '../../../../test/support/servers/etcd.ts';
-import { startProxy } from '../../../../test/support/servers/proxy.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, etcdctl, etcdUrl, startEtcd } from '#support/servers/etcd.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import { openKv, putKey } from '../../test/kv/helpers.ts';
 import { etcdBackend } from '../backend/backend.ts';
 import type { Kv } from '../kv/contract.ts';

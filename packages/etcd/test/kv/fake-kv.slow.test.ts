@@ -5,8 +5,8 @@
 import fc from 'fast-check';
 import { utf8 } from 'holdfast/internal';
 import { expect, test } from 'vitest';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { etcdUrl, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { etcdUrl, startEtcd } from '#support/servers/etcd.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { prefixRange } from '../../src/kv/range.ts';
 import type { Compare, Operation, TxnRequest } from '../../src/kv/transaction.ts';

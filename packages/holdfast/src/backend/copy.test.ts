@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { runOnce } from '../../../../test/support/schedules.ts';
+import { runOnce } from '#support/schedules.ts';
 import { ManualClock } from '../base/clock.ts';
 import { connect, type LockClient, type LockClientOptions } from '../client/client.ts';
 import { copy } from './copy.ts';

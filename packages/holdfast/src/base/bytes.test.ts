@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { measureCpuMs } from '../../../../test/support/cpu-time.ts';
+import { measureCpuMs } from '#support/cpu-time.ts';
 import {
   type Bytes,
   binaryString,

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { failed, runCommand } from '../../../../test/support/commands.ts';
+import { failed, runCommand } from '#support/commands.ts';
 import { hostAndPort } from './address.ts';
 import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';

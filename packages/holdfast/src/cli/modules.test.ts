@@ -3,8 +3,8 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
 
 const SOURCES = new URL('../', import.meta.url).href;
 const RUN = [

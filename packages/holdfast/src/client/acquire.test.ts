@@ -1,6 +1,5 @@
 /** Tests acquiring a lock when the backend is slow, is unresponsive, or has lost the session. */
 import { describe, expect, it } from 'vitest';
-import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import {
   beginEpoch,
   EXCLUSIVE,
@@ -10,7 +9,8 @@ import {
   NEVER_ARRIVES,
   setUp,
   TTL_MS,
-} from '../../../../test/support/clients.ts';
+} from '#support/clients.ts';
+import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { delay, delayResponse, failWith, onMethod } from '../testing/verdicts.ts';
 

@@ -4,7 +4,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
+import { setUp, TTL_MS } from '#support/clients.ts';
 import { inBackground } from '../base/clock.ts';
 import { captureContexts } from '../base/node/async-context.ts';
 import { delay } from '../testing/verdicts.ts';

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it } from 'vitest';
-import { eventually } from '../../../../test/support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
 import { connect } from './client.ts';
 

@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
-import { setUp } from '../../../../test/support/clients.ts';
-import { makeOverdue, YEARLY } from '../../../../test/support/schedules.ts';
+import { setUp } from '#support/clients.ts';
+import { makeOverdue, YEARLY } from '#support/schedules.ts';
 import { deferred } from '../base/deferred.ts';
 import { delay, onMethod } from '../testing/verdicts.ts';
 import { connect, type LockClient } from './client.ts';

@@ -1,7 +1,7 @@
 /** Tests what happens when a lock is released or lost. */
 import { expect, it, vi } from 'vitest';
+import { GRANTS, NEVER_ARRIVES, setUp } from '#support/clients.ts';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
-import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.ts';
 import { onMethod } from '../testing/verdicts.ts';
 
 it('a listener that throws does not keep the other grants of a lost session from ending', async () => {

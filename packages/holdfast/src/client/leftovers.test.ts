@@ -1,6 +1,6 @@
 /** Tests that finished calls don't leave timers, sessions, or reports behind. */
 import { expect, test, vi } from 'vitest';
-import { setUp } from '../../../../test/support/clients.ts';
+import { setUp } from '#support/clients.ts';
 import { delayResponse, onMethod } from '../testing/verdicts.ts';
 
 test('a time limit and a session leave no timer', async () => {

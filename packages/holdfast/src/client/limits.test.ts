@@ -2,8 +2,8 @@
 
 import { once } from 'node:events';
 import { describe, expect, it, vi } from 'vitest';
+import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
-import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../testing/verdicts.ts';
 import type { LockClient } from './client.ts';
 import type { WaitOptions } from './limits.ts';

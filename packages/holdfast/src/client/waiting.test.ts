@@ -1,8 +1,8 @@
 /** Tests how waits are reported to the caller and the log. */
 
 import { expect, it, vi } from 'vitest';
+import { EXCLUSIVE, LOCKS, setUp } from '#support/clients.ts';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
-import { EXCLUSIVE, LOCKS, setUp } from '../../../../test/support/clients.ts';
 import { sleep } from '../base/clock.ts';
 import { SUMMARY_EVERY_MS } from './report/summaries.ts';
 

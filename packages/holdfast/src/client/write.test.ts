@@ -3,8 +3,8 @@
  * reported correctly.
  */
 import { describe, expect, it, vi } from 'vitest';
+import { setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
-import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
 import { delayResponse, dropRequest, dropResponse, failWith } from '../testing/verdicts.ts';
 import type { LockClient } from './client.ts';
 

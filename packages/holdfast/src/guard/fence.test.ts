@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { RULE_CASES } from '../../../../test/support/rule-cases.ts';
+import { RULE_CASES } from '#support/rule-cases.ts';
 import { TOKEN_MAX } from '../model/token.ts';
 import { NO_MARK, rejectionText, type TokenRule } from './fence.ts';
 import { compareWithMark, highestToken, type Mark, rejectionBy } from './marks/mark.ts';

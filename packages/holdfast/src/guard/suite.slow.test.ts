@@ -12,14 +12,14 @@ import {
   pgAdapter,
   postgresSubject,
   type Sql,
-} from '../../../../test/support/guards/databases.ts';
+} from '#support/guards/databases.ts';
 import {
   cacheSubject,
   gateSubject,
   httpSubject,
   proxySubject,
   streamSubject,
-} from '../../../../test/support/guards/gates.ts';
+} from '#support/guards/gates.ts';
 import {
   fileSubject,
   metadataSubject,
@@ -27,31 +27,23 @@ import {
   redisSubject,
   resourceSubject,
   tornSubject,
-} from '../../../../test/support/guards/handles.ts';
-import {
-  CREATE_SALES,
-  MYSQL_ORMS,
-  type MysqlOrm,
-} from '../../../../test/support/orms/mysql-clients.ts';
-import { ormSubject } from '../../../../test/support/orms/subject.ts';
-import { installed } from '../../../../test/support/servers/daemon.ts';
-import { type Mongo, startMongo } from '../../../../test/support/servers/mongodb.ts';
-import { startMysql } from '../../../../test/support/servers/mysql.ts';
-import {
-  type Postgres,
-  postgresCommands,
-  startPostgres,
-} from '../../../../test/support/servers/postgres.ts';
-import { type Redis, startRedis } from '../../../../test/support/servers/redis.ts';
-import { buildBetterSqlite } from '../../../../test/support/stores/better-sqlite3.ts';
-import { storeSuite, withScene } from '../../../../test/support/stores/cases.ts';
+} from '#support/guards/handles.ts';
+import { CREATE_SALES, MYSQL_ORMS, type MysqlOrm } from '#support/orms/mysql-clients.ts';
+import { ormSubject } from '#support/orms/subject.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Mongo, startMongo } from '#support/servers/mongodb.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
+import { type Redis, startRedis } from '#support/servers/redis.ts';
+import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
+import { storeSuite, withScene } from '#support/stores/cases.ts';
 import {
   createMongoFixture,
   createMongooseFixture,
   MONGO_CASES,
   MONGOOSE_CASES,
-} from '../../../../test/support/stores/mongodb-cases.ts';
-import { sqliteSuite } from '../../../../test/support/stores/sqlite-cases.ts';
+} from '#support/stores/mongodb-cases.ts';
+import { sqliteSuite } from '#support/stores/sqlite-cases.ts';
 import type { DatabaseAdapter } from '../database/adapter/contract.ts';
 import { guardSuite } from '../testing/guard/suite.ts';
 import type { SuiteCase } from '../testing/suite-case.ts';

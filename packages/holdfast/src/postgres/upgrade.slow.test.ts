@@ -3,18 +3,18 @@ import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { locate } from '../../../../scripts/packages.mjs';
-import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
-import { COMPATIBLE } from '../../../../test/support/later-release.ts';
+import { COMPATIBLE } from '#support/later-release.ts';
 import {
   hasPostgres,
   openSession,
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../test/support/postgres-backend.ts';
-import { MAIN } from '../../../../test/support/servers/holdfast.ts';
-import { eventually, within } from '../../../../test/support/waiting.ts';
+} from '#support/postgres-backend.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { eventually, within } from '#support/waiting.ts';
+import { locate } from '../../../../scripts/packages.mjs';
+import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 import { open } from '../backend/postgres/open.ts';
 import { backendSchema, grantsSql } from '../backend/postgres/schema.ts';
 import { SOURCES as BACKEND_SOURCES } from '../backend/postgres/sql/gen/sources.ts';

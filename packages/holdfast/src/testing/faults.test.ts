@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { turn } from '../../../../test/support/waiting.ts';
+import { turn } from '#support/waiting.ts';
 import {
   delay,
   dropRequest,

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { runChecked } from '../../../../test/support/fuzz-checks.ts';
+import { runChecked } from '#support/fuzz-checks.ts';
 import { FAULTY_READERS, plantInReader } from './fuzz-journal.ts';
 import { fuzzRecords, journalReader, type RecordsTarget, recordsTargets } from './fuzz-records.ts';
 

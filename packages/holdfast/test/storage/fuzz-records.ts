@@ -6,8 +6,8 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { heartbeat } from '../../../../test/support/fuzz-checks.ts';
-import { LocksWriter } from '../../../../test/support/locks-writer.ts';
+import { heartbeat } from '#support/fuzz-checks.ts';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { type Bytes, concatBytes, getUint32, toHex } from '../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../src/base/random.ts';
 import { HoldfastError } from '../../src/model/errors.ts';

@@ -12,9 +12,9 @@ import {
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
-import { owning } from '../../../../test/support/owning.ts';
-import { eventually } from '../../../../test/support/waiting.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { owning } from '#support/owning.ts';
+import { eventually } from '#support/waiting.ts';
 import { STORED_TOKENS } from '../../src/backend/directory/tokens.ts';
 import { putUint32, utf8 } from '../../src/base/bytes.ts';
 import { Checkpoints } from '../../src/storage/file/checkpoint/checkpoints.ts';

@@ -20,9 +20,9 @@ import {
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import type { WriterOptions } from '#support/locks-writer.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
-import type { WriterOptions } from '../../../../test/support/locks-writer.ts';
 import { restore, verifyStore } from '../../src/backend/directory/maintenance.ts';
 import { putUint32 } from '../../src/base/bytes.ts';
 import { segmentFile, segmentsIn } from '../../src/storage/file/files.ts';

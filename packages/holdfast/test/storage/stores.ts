@@ -1,7 +1,7 @@
 /** Helpers for testing a directory's files through the process that owns them. */
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
-import { LocksWriter, type WriterOptions } from '../../../../test/support/locks-writer.ts';
+import { LocksWriter, type WriterOptions } from '#support/locks-writer.ts';
 import {
   checkpointFile,
   checkpointsIn,

@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { afterEach, expect, test } from 'vitest';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
+import { temporaryDirectory } from '#support/directory.ts';
 import { STORED_TOKENS } from '../../src/backend/directory/tokens.ts';
 import { utf8 } from '../../src/base/bytes.ts';
 import { openStore } from '../../src/storage/file/open-store.ts';

@@ -1,9 +1,9 @@
 /** Tests a store in a process that runs out of file descriptors, or that lacks a system call. */
 import { spawnSync } from 'node:child_process';
 import { expect, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import { locate } from '../../../../scripts/packages.mjs';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
 
 /** Runs a script in which `open()` opens a new store, and returns what it prints. */
 function run([command, ...flags]: readonly string[], script: string): string {

@@ -21,8 +21,8 @@ import {
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { temporaryDirectory } from '../../../../test/support/directory.ts';
-import { owning } from '../../../../test/support/owning.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { owning } from '#support/owning.ts';
 import { deferred } from '../../src/base/deferred.ts';
 import * as sockets from '../../src/base/node/local-socket.ts';
 import { Checkpoints } from '../../src/storage/file/checkpoint/checkpoints.ts';

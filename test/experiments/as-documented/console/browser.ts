@@ -1,5 +1,6 @@
 /** Starts Chromium and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
+import { lockNetwork } from '#support/network-lock.ts';
 import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, type Handler } from '../../../../packages/holdfast/src/http/index.ts';
 import { loopbackServer } from '../../../../packages/holdfast/src/http/loopback-server.ts';
@@ -11,7 +12,6 @@ import {
 import { buildConsole } from '../../../../scripts/console.mjs';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { locate } from '../../../../scripts/packages.mjs';
-import { lockNetwork } from '../../../support/network-lock.ts';
 
 export const DESKTOP = { width: 1280, height: 800 };
 

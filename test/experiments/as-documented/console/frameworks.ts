@@ -10,11 +10,11 @@ import { getRequestListener } from '@hono/node-server';
 import express from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
+import { freePort } from '#support/servers/daemon.ts';
 import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { consoleHandler, toNodeHandler } from '../../../../packages/holdfast/src/http/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { pack } from '../../../../scripts/packed.mjs';
-import { freePort } from '../../../support/servers/daemon.ts';
 import { openClient } from './browser.ts';
 
 export const LOGIN = 'user=ann';

@@ -3,12 +3,12 @@ import { readFile } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import type { Page } from 'playwright-core';
+import { eventually } from '#support/waiting.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { JOB_STATES } from '../../../../packages/holdfast/src/operator/advice.ts';
 import { forgetSurvey } from '../../../../packages/holdfast/src/operator/console/overview.ts';
 import type { Stores } from '../../../../packages/holdfast/src/operator/stores.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { eventually } from '../../../support/waiting.ts';
 
 interface View {
   readonly name: string;

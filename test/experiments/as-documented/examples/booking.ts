@@ -4,8 +4,8 @@
  */
 
 import { chromium } from 'playwright-core';
+import { freePort } from '#support/servers/daemon.ts';
 import { locate } from '../../../../scripts/packages.mjs';
-import { freePort } from '../../../support/servers/daemon.ts';
 import { POSTGRES_NEEDS } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

@@ -2,7 +2,7 @@
  * The old bot instance resumes while the new one is handling a message. The control also records
  * which messages it has finished.
  */
-import { buildBetterSqlite, provideBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
+import { buildBetterSqlite, provideBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({

@@ -2,9 +2,10 @@
  * Three writers change one list while two watchers follow it. In the middle of one write, a host
  * freezes, another host is killed, and the backend loses the process that was in charge of it.
  */
+
+import { stopProcess } from '#support/servers/daemon.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Context, Results } from '../../../../scripts/experiment.ts';
-import { stopProcess } from '../../../support/servers/daemon.ts';
-import { eventually } from '../../../support/waiting.ts';
 import type { Application } from './support/application.ts';
 import type { Program } from './support/program.ts';
 import { startMembers, urlOf } from './support/services.ts';

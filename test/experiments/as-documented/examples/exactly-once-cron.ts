@@ -1,5 +1,5 @@
 /** A replica is frozen in the middle of a scheduled run, and resumes after its successor has finished that run. */
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';

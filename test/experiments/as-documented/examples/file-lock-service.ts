@@ -3,8 +3,9 @@
  * killed after it has stored Anna's request, but before she gets the response. Ben is then paused
  * while he holds the lock.
  */
+
+import { eventually } from '#support/waiting.ts';
 import { connect, type LockClient } from '../../../../packages/holdfast/src/index.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { startCuttableProxy } from '../../support/partition.ts';
 import { countStale } from './support/application.ts';
 import { PATIENCE_MS } from './support/program.ts';

@@ -2,8 +2,8 @@
  * The coordinator is paused just before it turns a side road's light green, and one of three voters
  * reboots.
  */
-import { freePort } from '../../../support/servers/daemon.ts';
-import { startEtcdCluster } from '../../../support/servers/etcd.ts';
+import { freePort } from '#support/servers/daemon.ts';
+import { startEtcdCluster } from '#support/servers/etcd.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({

@@ -2,7 +2,7 @@
  * A replica is killed after making a payment but before recording it. The client doesn't retry
  * until another replica has recorded the payment.
  */
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';

@@ -6,9 +6,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
+import { killServer, type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import type { Results } from '../../../../scripts/experiment.ts';
-import { killServer, type Postgres, startPostgres } from '../../../support/servers/postgres.ts';
 import { endProcess } from '../../support/hosts.ts';
 import type { Application } from './support/application.ts';
 import type { Program } from './support/program.ts';

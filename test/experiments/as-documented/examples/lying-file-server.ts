@@ -7,8 +7,8 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
-import { listen } from '../../../support/listening.ts';
-import { freePort } from '../../../support/servers/daemon.ts';
+import { listen } from '#support/listening.ts';
+import { freePort } from '#support/servers/daemon.ts';
 import { startWitnesses } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 

@@ -2,7 +2,7 @@
  * A replica is paused between making a payment and writing its bill. The provider also fails for
  * one customer until the problem is fixed.
  */
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';

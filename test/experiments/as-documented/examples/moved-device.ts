@@ -1,8 +1,8 @@
 /** Each host has QEMU write a journal block and then its data. The old host is frozen between the two. */
 import { writeFileSync } from 'node:fs';
+import { accepts } from '#support/servers/daemon.ts';
+import { eventually } from '#support/waiting.ts';
 import { locate } from '../../../../scripts/packages.mjs';
-import { accepts } from '../../../support/servers/daemon.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({

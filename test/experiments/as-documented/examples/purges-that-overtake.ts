@@ -1,6 +1,6 @@
 /** Two purges reach Varnish in the wrong order, while the origin lags behind. */
 import { writeFileSync } from 'node:fs';
-import { startVarnish } from '../../../support/servers/cache.ts';
+import { startVarnish } from '#support/servers/cache.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

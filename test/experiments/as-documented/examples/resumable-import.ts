@@ -2,7 +2,7 @@
  * The replica that accepted the POST is killed, the second is paused before it stores a page, and
  * the third hits a bad page.
  */
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';

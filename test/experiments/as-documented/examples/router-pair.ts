@@ -5,7 +5,7 @@
 
 import { writeFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { AddressLog } from '../../one-holder/gateway/address-log.ts';
 import { keepalivedConfig } from '../../one-holder/gateway/routers.ts';
 import { HOST_NEEDS, startHosts } from '../../support/hosts.ts';

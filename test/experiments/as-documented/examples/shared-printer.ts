@@ -2,7 +2,7 @@
 
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import { eventually } from '../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

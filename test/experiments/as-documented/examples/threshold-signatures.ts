@@ -5,12 +5,12 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
+import { listen } from '#support/listening.ts';
+import { freePortRange } from '#support/servers/daemon.ts';
 import { signedText } from '../../../../packages/byzantine/src/admission/certificates.ts';
 import { parseClaims } from '../../../../packages/byzantine/src/admission/messages.ts';
 import { signShare } from '../../../../packages/byzantine/src/threshold/threshold.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { listen } from '../../../support/listening.ts';
-import { freePortRange } from '../../../support/servers/daemon.ts';
 import type { Application } from './support/application.ts';
 import { defineStory } from './support/story.ts';
 

@@ -3,7 +3,7 @@
  * loses a response.
  */
 import { createServer, request } from 'node:http';
-import { listen } from '../../../support/listening.ts';
+import { listen } from '#support/listening.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

@@ -1,5 +1,5 @@
 /** A game server is paused before it hands out the sword. The control still writes with MULTI. */
-import { startRedis } from '../../../support/servers/redis.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

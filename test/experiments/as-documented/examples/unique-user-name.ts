@@ -1,5 +1,5 @@
 /** People ask two servers for the same name, while one of the servers is cut off from the backend. */
-import { startEtcd } from '../../../support/servers/etcd.ts';
+import { startEtcd } from '#support/servers/etcd.ts';
 import { startCuttableProxy } from '../../support/partition.ts';
 import { defineStory } from './support/story.ts';
 

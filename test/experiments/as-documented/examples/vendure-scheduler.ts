@@ -1,7 +1,7 @@
 /** One worker is frozen before it creates a product, and one before it queues a job. A third runs both tasks. */
 import pg from 'pg';
+import { eventually } from '#support/waiting.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';

@@ -9,12 +9,12 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { statsOf } from '#support/client-stats.ts';
+import { eventually, within } from '#support/waiting.ts';
+import { poolWithoutListen } from '#support/without-listen.ts';
 import { grantsSql } from '../../../../packages/holdfast/src/backend/postgres/schema.ts';
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { statsOf } from '../../../support/client-stats.ts';
-import { eventually, within } from '../../../support/waiting.ts';
-import { poolWithoutListen } from '../../../support/without-listen.ts';
 import { ask, nextMessage } from '../../support/child.ts';
 import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.ts';
 

@@ -6,10 +6,10 @@ import assert from 'node:assert/strict';
 import { MongoClient } from 'mongodb';
 import { createPool, type RowDataPacket } from 'mysql2/promise';
 import pg from 'pg';
+import { startMongo } from '#support/servers/mongodb.ts';
+import { startMysql } from '#support/servers/mysql.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { startMongo } from '../../../support/servers/mongodb.ts';
-import { startMysql } from '../../../support/servers/mysql.ts';
-import { startPostgres } from '../../../support/servers/postgres.ts';
 
 export interface RunningDatabase {
   readonly store: 'postgres' | 'mysql' | 'mongodb';

@@ -3,9 +3,9 @@
  * message, and commits on the second.
  */
 import { once } from 'node:events';
+import { STORES } from '#support/stores/index.ts';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Foreign } from '../../../../packages/holdfast/src/database/orms/foreign.ts';
-import { STORES } from '../../../support/stores/index.ts';
 import type { RunningDatabase } from './databases.ts';
 
 export interface HolderPlan extends Pick<RunningDatabase, 'store' | 'url'> {

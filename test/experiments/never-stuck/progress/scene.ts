@@ -1,12 +1,12 @@
 /** Manages a case's clients, proxies, and processes, and cleans them up afterward. */
 import type { ChildProcess } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
+import { eventually, within } from '#support/waiting.ts';
 import type { BackendTarget } from '../../../../packages/holdfast/src/backend/open.ts';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { startProxy, type TcpProxy } from '../../../support/servers/proxy.ts';
-import { eventually, within } from '../../../support/waiting.ts';
 import type { RunningBackend } from '../../support/backends.ts';
 import { startChild } from '../../support/child.ts';
 

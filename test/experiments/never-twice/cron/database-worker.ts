@@ -5,7 +5,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { appendFileSync, existsSync, rmSync } from 'node:fs';
-import { STORES, type StoreName } from '../../../support/stores/index.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
 
 const [store, address = '', file = ''] = process.argv.slice(2);
 

@@ -7,6 +7,7 @@ import { existsSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
+import type { Notes } from '#support/stores/notes.ts';
 import type {
   EffectCall,
   EffectOptions,
@@ -14,7 +15,6 @@ import type {
   JobOptions,
 } from '../../../../packages/holdfast/src/jobs/calls.ts';
 import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
-import type { Notes } from '../../../support/stores/notes.ts';
 import { tell } from './messages.ts';
 import type { Steps } from './steps.ts';
 

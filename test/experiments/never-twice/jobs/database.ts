@@ -4,10 +4,10 @@ import { mkdtempSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { STORES, type StoreName } from '#support/stores/index.ts';
+import type { Notes } from '#support/stores/notes.ts';
+import { loadSqlite } from '#support/stores/sqlite.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { STORES, type StoreName } from '../../../support/stores/index.ts';
-import type { Notes } from '../../../support/stores/notes.ts';
-import { loadSqlite } from '../../../support/stores/sqlite.ts';
 import { until } from './waiting.ts';
 
 export interface Database extends Accidents {

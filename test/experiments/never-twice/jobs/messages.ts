@@ -2,7 +2,7 @@
  * Definitions that the `jobs`, `effects`, `billing`, and `ordering` proofs share with their
  * workers.
  */
-import type { StoreName } from '../../../support/stores/index.ts';
+import type { StoreName } from '#support/stores/index.ts';
 
 /** The library's default. No process of these proofs sets it. */
 export const TTL_MS = 10_000;

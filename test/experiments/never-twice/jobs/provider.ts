@@ -4,9 +4,9 @@
  */
 import { randomUUID } from 'node:crypto';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { listen } from '#support/listening.ts';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { listen } from '../../../support/listening.ts';
 
 interface Account {
   calls: number;

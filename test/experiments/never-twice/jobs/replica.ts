@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
+import { isStopped } from '#support/servers/daemon.ts';
+import type { TcpProxy } from '#support/servers/proxy.ts';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
-import { isStopped } from '../../../support/servers/daemon.ts';
-import type { TcpProxy } from '../../../support/servers/proxy.ts';
 import { trySetPriority } from '../../support/priority.ts';
 import type { Message, Outcome, Request, Settings } from './messages.ts';
 import { unlessStuck, until } from './waiting.ts';

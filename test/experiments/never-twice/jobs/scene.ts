@@ -2,11 +2,11 @@
  * The fixture for one case: a database, the provider, and processes that are cleaned up afterward.
  */
 import assert from 'node:assert/strict';
+import { startProxy } from '#support/servers/proxy.ts';
+import type { StoreName } from '#support/stores/index.ts';
 import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
 import type { JobDetails, JobState } from '../../../../packages/holdfast/src/model/jobs.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { startProxy } from '../../../support/servers/proxy.ts';
-import type { StoreName } from '../../../support/stores/index.ts';
 import type { Guard } from './application.ts';
 import type { Database } from './database.ts';
 import type { Settings } from './messages.ts';

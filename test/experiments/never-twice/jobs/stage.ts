@@ -2,9 +2,10 @@
  * Runs a proof's cases on each database and collects the results. Cases run concurrently because
  * they mostly wait.
  */
+
+import { STORES, type StoreName } from '#support/stores/index.ts';
 import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
 import type { Context, Report, Results } from '../../../../scripts/experiment.ts';
-import { STORES, type StoreName } from '../../../support/stores/index.ts';
 import { quantile } from '../../support/child.ts';
 import { trySetPriority } from '../../support/priority.ts';
 import { type Database, startDatabase } from './database.ts';

@@ -3,7 +3,7 @@
  * once.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { within } from '../../../support/waiting.ts';
+import { within } from '#support/waiting.ts';
 
 const STUCK_MS = 120_000;
 const POLL_MS_MAX = 300;

@@ -3,7 +3,7 @@
  * itself, so any recovery comes from the library.
  */
 import { randomUUID } from 'node:crypto';
-import { STORES } from '../../../support/stores/index.ts';
+import { STORES } from '#support/stores/index.ts';
 import { createOrderingCalls } from '../ordering/application.ts';
 import { createCalls } from './application.ts';
 import { type Outcome, type Request, type Settings, tell } from './messages.ts';

@@ -7,14 +7,14 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
+import { ORMS, type Orm } from '#support/orms/clients.ts';
+import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
+import type { Sale } from '#support/orms/libraries.ts';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { followQueries } from '../../../../packages/holdfast/src/follow/index.ts';
-import { ORMS, type Orm } from '../../../support/orms/clients.ts';
-import { IMPLICIT_ORMS } from '../../../support/orms/implicit.ts';
-import type { Sale } from '../../../support/orms/libraries.ts';
 
 export interface Setting {
   readonly name: string;

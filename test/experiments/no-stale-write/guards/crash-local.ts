@@ -11,6 +11,7 @@ import { createServer } from 'node:http';
 import { type AddressInfo, createConnection } from 'node:net';
 import { Duplex } from 'node:stream';
 import { pathToFileURL } from 'node:url';
+import { markOf } from '#support/marks.ts';
 import { guardCache } from '../../../../packages/holdfast/src/guard/cache/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { guardHttp, problemOf } from '../../../../packages/holdfast/src/guard/http/index.ts';
@@ -18,7 +19,6 @@ import { rejectionOf } from '../../../../packages/holdfast/src/guard/http/proble
 import { FileMarks } from '../../../../packages/holdfast/src/guard/marks/mark-store.ts';
 import { guardStream } from '../../../../packages/holdfast/src/guard/stream/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { markOf } from '../../../support/marks.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

@@ -7,6 +7,10 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { markOf } from '#support/marks.ts';
+import { ObjectServer } from '#support/servers/object-server.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardObjects,
@@ -17,10 +21,6 @@ import {
   type RedisGuard,
 } from '../../../../packages/holdfast/src/guard/redis/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { markOf } from '../../../support/marks.ts';
-import { ObjectServer } from '../../../support/servers/object-server.ts';
-import { startPostgres } from '../../../support/servers/postgres.ts';
-import { startRedis } from '../../../support/servers/redis.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 

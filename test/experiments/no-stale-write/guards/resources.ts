@@ -13,6 +13,10 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { startVarnish } from '#support/servers/cache.ts';
+import { ObjectServer } from '#support/servers/object-server.ts';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardCache,
@@ -21,10 +25,6 @@ import {
 } from '../../../../packages/holdfast/src/guard/cache/index.ts';
 import { guardProxy } from '../../../../packages/holdfast/src/guard/http/index.ts';
 import { guardStream } from '../../../../packages/holdfast/src/guard/stream/index.ts';
-import { startVarnish } from '../../../support/servers/cache.ts';
-import { ObjectServer } from '../../../support/servers/object-server.ts';
-import { startPostgres } from '../../../support/servers/postgres.ts';
-import { startRedis } from '../../../support/servers/redis.ts';
 import {
   type Entry,
   type GuardName,

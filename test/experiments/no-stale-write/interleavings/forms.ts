@@ -8,6 +8,10 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { startPostgres } from '#support/servers/postgres.ts';
+import { startRedis } from '#support/servers/redis.ts';
+import { startSeaweedFS } from '#support/servers/seaweedfs.ts';
+import { STORES, type StoreName } from '#support/stores/index.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { withLockOf } from '../../../../packages/holdfast/src/guard/guard.ts';
@@ -16,10 +20,6 @@ import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.
 import type { LockClient } from '../../../../packages/holdfast/src/index.ts';
 import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { startPostgres } from '../../../support/servers/postgres.ts';
-import { startRedis } from '../../../support/servers/redis.ts';
-import { startSeaweedFS } from '../../../support/servers/seaweedfs.ts';
-import { STORES, type StoreName } from '../../../support/stores/index.ts';
 
 export const LOCK = 'text';
 

@@ -1,7 +1,7 @@
 /** Compiles a sample program against a generated Prisma client. */
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
-import { generatePrisma } from '../../../support/orms/prisma.ts';
+import { generatePrisma } from '#support/orms/prisma.ts';
 
 const PROGRAM = `
 import { createHoldfast } from 'holdfast/postgres';

@@ -1,5 +1,7 @@
 /** Opens each client with its guard. Both processes in `prove orms` use this setup. */
 
+import { ORMS, type Orm } from '#support/orms/clients.ts';
+import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../../../packages/holdfast/src/database/mysql/index.ts';
 import {
   createHoldfast as createPostgresHoldfast,
@@ -7,8 +9,6 @@ import {
 } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { HoldfastOptions } from '../../../../packages/holdfast/src/index.ts';
 import { HoldfastError, type LockClient } from '../../../../packages/holdfast/src/index.ts';
-import { ORMS, type Orm } from '../../../support/orms/clients.ts';
-import { MYSQL_ORMS } from '../../../support/orms/mysql-clients.ts';
 
 export interface Shop {
   readonly name: string;

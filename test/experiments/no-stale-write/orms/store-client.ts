@@ -3,15 +3,15 @@
  * Prints the results as JSON.
  */
 import assert from 'node:assert/strict';
-import type { SuiteCase } from '../../../../packages/holdfast/src/testing/suite-case.ts';
-import { type Fixture, storeSuite, withScene } from '../../../support/stores/cases.ts';
+import { type Fixture, storeSuite, withScene } from '#support/stores/cases.ts';
 import {
   createMongoFixture,
   createMongooseFixture,
   MONGO_CASES,
   MONGOOSE_CASES,
-} from '../../../support/stores/mongodb-cases.ts';
-import { createSqliteFixture, sqliteSuite } from '../../../support/stores/sqlite-cases.ts';
+} from '#support/stores/mongodb-cases.ts';
+import { createSqliteFixture, sqliteSuite } from '#support/stores/sqlite-cases.ts';
+import type { SuiteCase } from '../../../../packages/holdfast/src/testing/suite-case.ts';
 
 const [client, url = ''] = process.argv.slice(2);
 if (client === 'better-sqlite3' || client === 'node:sqlite')

@@ -3,10 +3,10 @@ import { execFile, spawnSync } from 'node:child_process';
 import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { startMongo } from '#support/servers/mongodb.ts';
+import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
-import { startMongo } from '../../../support/servers/mongodb.ts';
-import { buildBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
 import { installProgram } from '../../support/conda.ts';
 
 const PROGRAM = fileURLToPath(new URL('store-client.ts', import.meta.url));

@@ -1,7 +1,8 @@
 /** Runs the guard suite with one client, in a separate database. */
+
+import { CREATE_SALES } from '#support/orms/mysql-clients.ts';
+import { ormSubject } from '#support/orms/subject.ts';
 import { guardSuite } from '../../../../packages/holdfast/src/testing/guard/suite.ts';
-import { CREATE_SALES } from '../../../support/orms/mysql-clients.ts';
-import { ormSubject } from '../../../support/orms/subject.ts';
 import { clientsOf } from './shop.ts';
 
 /** Runs the suite and returns its failures. `url` must connect as an administrator. */

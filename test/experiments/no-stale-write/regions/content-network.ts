@@ -1,8 +1,8 @@
 /** Sets up a three-region CDN, and injects the faults for `prove regions`. */
 import { setTimeout as pause } from 'node:timers/promises';
+import { type Etcd, startEtcdCluster } from '#support/servers/etcd.ts';
 import { Members } from '../../../../packages/etcd/test/experiments/one-holder/etcd/members.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { type Etcd, startEtcdCluster } from '../../../support/servers/etcd.ts';
 import { type Replica, startReplicas } from './origin.ts';
 import { BOTH, PAGE, UNCHECKED } from './pages.ts';
 import { Readers, versionAt } from './readers.ts';

@@ -1,7 +1,7 @@
 /** The CDN's origin: one store, plus a replica in each region that can lag by one change. */
 import { createServer } from 'node:http';
+import { listen } from '#support/listening.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { listen } from '../../../support/listening.ts';
 import { UNCHECKED } from './pages.ts';
 
 export interface Replica {

@@ -1,5 +1,7 @@
 /** One CDN region: a backend, two candidates for purge leader, nginx, and Varnish. */
 import { join } from 'node:path';
+import { startNginx, startVarnish } from '#support/servers/cache.ts';
+import { freePort } from '#support/servers/daemon.ts';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import {
@@ -9,8 +11,6 @@ import {
 } from '../../../../packages/holdfast/src/guard/cache/index.ts';
 import type { NginxCacheOptions } from '../../../../packages/holdfast/src/guard/cache/targets.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { startNginx, startVarnish } from '../../../support/servers/cache.ts';
-import { freePort } from '../../../support/servers/daemon.ts';
 import { HostWorker } from '../../support/host-worker.ts';
 import { endProcess, THIS_MACHINE } from '../../support/hosts.ts';
 import { type CuttableProxy, startCuttableProxy } from '../../support/partition.ts';

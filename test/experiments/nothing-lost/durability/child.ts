@@ -12,10 +12,10 @@
  */
 
 import { writeSync } from 'node:fs';
+import { LocksWriter, type WriterOptions } from '#support/locks-writer.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { Journal } from '../../../../packages/holdfast/src/storage/file/journal/journal.ts';
 import { Ownership } from '../../../../packages/holdfast/src/storage/file/owner.ts';
-import { LocksWriter, type WriterOptions } from '../../../support/locks-writer.ts';
 
 export interface Script {
   readonly path: string;

@@ -8,9 +8,9 @@
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
+import { LocksWriter, SESSION } from '#support/locks-writer.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { segmentsIn } from '../../../../packages/holdfast/src/storage/file/files.ts';
-import { LocksWriter, SESSION } from '../../../support/locks-writer.ts';
 
 export type Command =
   /** Puts keys from `from` on until the disk is full. */

@@ -3,8 +3,8 @@
  * afterward.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { LocksWriter } from '../../../support/locks-writer.ts';
 import type { Script } from './child.ts';
 
 export interface RunResult {

@@ -7,8 +7,8 @@
  */
 import { writeSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
+import { LocksWriter } from '#support/locks-writer.ts';
 import { Rows } from '../../../../packages/holdfast/src/backend/directory/rows.ts';
-import { LocksWriter } from '../../../support/locks-writer.ts';
 
 export interface VisibilityTimes {
   readonly acknowledgedMs: number;

@@ -4,11 +4,11 @@
  * store's responses.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { SESSION } from '#support/locks-writer.ts';
 import { isTransient } from '../../../../packages/holdfast/src/backend/contract.ts';
 import { DirectoryBackend } from '../../../../packages/holdfast/src/backend/directory/backend.ts';
 import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { SESSION } from '../../../support/locks-writer.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 const [directory = '', name = '', ttl = '1500'] = process.argv.slice(2);

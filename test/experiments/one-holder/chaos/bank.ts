@@ -2,8 +2,9 @@
  * The database that holds the money. It has no constraints that would block a stale or duplicate
  * write.
  */
+
+import { STORES, type StoreName } from '#support/stores/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { STORES, type StoreName } from '../../../support/stores/index.ts';
 import { ACCOUNTS, type Entry, type Transfer } from './messages.ts';
 
 /** All are 0 in a sound bank. */

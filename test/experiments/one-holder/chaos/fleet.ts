@@ -4,11 +4,11 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
+import { isStopped, stopProcess } from '#support/servers/daemon.ts';
+import { eventually } from '#support/waiting.ts';
 import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { isStopped, stopProcess } from '../../../support/servers/daemon.ts';
-import { eventually } from '../../../support/waiting.ts';
 import type { Faults } from '../../support/backends.ts';
 import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';
 

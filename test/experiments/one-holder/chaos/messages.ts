@@ -1,5 +1,5 @@
 /** Definitions that `prove chaos` and `prove soak` share with their workers. */
-import type { StoreName } from '../../../support/stores/index.ts';
+import type { StoreName } from '#support/stores/index.ts';
 
 export const ACCOUNTS = 4;
 export const TTL_MS = 2_000;

@@ -5,13 +5,13 @@
  */
 import { randomInt, randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
+import { STORES } from '#support/stores/index.ts';
 import {
   connect,
   type Grant,
   HoldfastError,
   type ScheduledRun,
 } from '../../../../packages/holdfast/src/index.ts';
-import { STORES } from '../../../support/stores/index.ts';
 import {
   ACCOUNTS,
   type Command,

@@ -5,7 +5,7 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import type { Network } from '../../../support/servers/network.ts';
+import type { Network } from '#support/servers/network.ts';
 
 interface Holders {
   readonly hosts: Set<number>;

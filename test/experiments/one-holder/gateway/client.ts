@@ -5,7 +5,7 @@
 import { execFile } from 'node:child_process';
 import { createSocket, type Socket } from 'node:dgram';
 import { promisify } from 'node:util';
-import type { Network } from '../../../support/servers/network.ts';
+import type { Network } from '#support/servers/network.ts';
 
 const SEND_EVERY_MS = 100;
 const DISCARD_PORT = 9;

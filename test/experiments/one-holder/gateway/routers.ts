@@ -4,9 +4,9 @@
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { MAIN } from '#support/servers/holdfast.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { locate } from '../../../../scripts/packages.mjs';
-import { MAIN } from '../../../support/servers/holdfast.ts';
 import { type HostCluster, runOn } from '../../support/hosts.ts';
 
 export const TTL_MS = 6_000;

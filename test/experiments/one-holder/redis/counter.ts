@@ -4,8 +4,8 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import { realRedlock } from '#support/real-redlock.ts';
 import Adapter from '../../../../packages/holdfast/src/integrations/redlock/index.ts';
-import { realRedlock } from '../../../support/real-redlock.ts';
 
 export interface Task {
   readonly kind: 'redlock' | 'adapter';

@@ -1,11 +1,11 @@
 /** Faults that make Redis lose acknowledged writes. */
 
 import assert from 'node:assert/strict';
+import { listLockSchedules } from '#support/schedules.ts';
+import type { TcpProxy } from '#support/servers/proxy.ts';
+import type { Redis, Replica, Sentinel } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
-import { listLockSchedules } from '../../../support/schedules.ts';
-import type { TcpProxy } from '../../../support/servers/proxy.ts';
-import type { Redis, Replica, Sentinel } from '../../../support/servers/redis.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { RECOVERY_MS_MAX } from './fleet.ts';
 import { LOGIN } from './messages.ts';
 

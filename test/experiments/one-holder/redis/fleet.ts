@@ -3,8 +3,8 @@
  * and a rival.
  */
 import type { ChildProcess } from 'node:child_process';
+import { eventually } from '#support/waiting.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { startChild } from '../../support/child.ts';
 import { type Command, type Event, type Settings, SIDES } from './messages.ts';
 

@@ -7,10 +7,10 @@ import { randomInt } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { realRedlock } from '#support/real-redlock.ts';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
-import { realRedlock } from '../../../support/real-redlock.ts';
 import { type Command, type Event, LOGIN, type Settings, TTL_MS } from './messages.ts';
 
 const WRITE = 'update counters set value = $2, writes = writes + 1 where side = $1';

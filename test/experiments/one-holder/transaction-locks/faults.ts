@@ -1,7 +1,7 @@
 /** The faults for `prove transaction-locks`. Each one throws if it didn't take effect. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { stopProcess } from '../../../support/servers/daemon.ts';
-import { killServer, startStandby } from '../../../support/servers/postgres.ts';
+import { stopProcess } from '#support/servers/daemon.ts';
+import { killServer, startStandby } from '#support/servers/postgres.ts';
 import type { Run, Worker } from './fleet.ts';
 import { type Load, NAMES } from './load.ts';
 import { type Job, TTL_MS } from './messages.ts';

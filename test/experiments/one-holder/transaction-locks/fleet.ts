@@ -1,8 +1,8 @@
 /** Manages the workers for `prove transaction-locks`, and records their jobs. */
 import type { ChildProcess } from 'node:child_process';
+import { eventually } from '#support/waiting.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { eventually } from '../../../support/waiting.ts';
 import { startChild } from '../../support/child.ts';
 import type { Command, Event, Job, Result } from './messages.ts';
 

@@ -4,8 +4,8 @@
  * and isolation level that the lease can use, with separate lock names.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { stopProcess } from '#support/servers/daemon.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
-import { stopProcess } from '../../../support/servers/daemon.ts';
 import type { Run, Worker } from './fleet.ts';
 import { ISOLATIONS, type Job } from './messages.ts';
 import { query, type World } from './world.ts';

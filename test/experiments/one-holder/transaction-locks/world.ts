@@ -1,8 +1,8 @@
 /** Sets up the servers and processes for `prove transaction-locks`. */
 import pg from 'pg';
+import { type Postgres, startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
+import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { type Postgres, startPgBouncer, startPostgres } from '../../../support/servers/postgres.ts';
-import { startProxy, type TcpProxy } from '../../../support/servers/proxy.ts';
 import type { Entry } from './audit.ts';
 import { Fleet, ROUTES, type Worker } from './fleet.ts';
 

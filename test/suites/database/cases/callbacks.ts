@@ -1,8 +1,8 @@
 /** Tests how a `withLock` callback commits, and everything that can abort it. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
+import { againIfLate, eventually } from '#support/waiting.ts';
 import { TRY_TIMEOUT_MS } from '../../../../packages/holdfast/src/client/session/requests.ts';
-import { againIfLate, eventually } from '../../../support/waiting.ts';
 import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } from '../scene.ts';
 
 export const CALLBACK_CASES: Case[] = [

@@ -1,6 +1,6 @@
 /** Whatever a callback throws, the call or job fails normally, and the worker keeps running. */
 import assert from 'node:assert/strict';
-import { HOSTILE_VALUES } from '../../../support/thrown-values.ts';
+import { HOSTILE_VALUES } from '#support/thrown-values.ts';
 import { fails } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB } from '../scene.ts';
 

@@ -9,9 +9,9 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
+import { turn } from '#support/waiting.ts';
+import { startLocalGroup } from '#support/witnesses.ts';
 import type { Experiment } from '../../../../../scripts/experiment.ts';
-import { turn } from '../../../../../test/support/waiting.ts';
-import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
 import { connect } from '../../../../holdfast/src/client/client.ts';

@@ -8,8 +8,9 @@
  *
  * `--only TEXT` runs only the parts whose names contain TEXT.
  */
+
+import { within } from '#support/waiting.ts';
 import type { Context, Experiment, Report, Results } from '../../../../../scripts/experiment.ts';
-import { within } from '../../../../../test/support/waiting.ts';
 import { attackAdmission } from './witnesses/admission.ts';
 import { attackMetadata } from './witnesses/metadata.ts';
 

@@ -3,10 +3,10 @@
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Etcd, startEtcd } from '../../../../../test/support/servers/etcd.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { turn } from '../../../../../test/support/waiting.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '#support/servers/etcd.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { turn } from '#support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import {
   connect,

@@ -7,9 +7,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { type Etcd, etcdUrl, startEtcd } from '#support/servers/etcd.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Etcd, etcdUrl, startEtcd } from '../../../../../test/support/servers/etcd.ts';
 
 /** Runs a program with a connected client called `locks`. Rejects if it doesn't exit by itself. */
 async function runToExit(url: string, body: string): Promise<string> {

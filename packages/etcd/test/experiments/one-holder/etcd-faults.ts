@@ -15,10 +15,10 @@
  */
 
 import { setTimeout as pause } from 'node:timers/promises';
+import { type Etcd, etcdUrl, startEtcdCluster } from '#support/servers/etcd.ts';
+import { NETWORK_NEEDS, Network } from '#support/servers/network.ts';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { WorkerPool } from '../../../../../test/experiments/one-holder/postgres/worker-pool.ts';
-import { type Etcd, etcdUrl, startEtcdCluster } from '../../../../../test/support/servers/etcd.ts';
-import { NETWORK_NEEDS, Network } from '../../../../../test/support/servers/network.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { Kv } from '../../../src/kv/contract.ts';
 import { prefixRange } from '../../../src/kv/range.ts';

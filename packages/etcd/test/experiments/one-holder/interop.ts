@@ -10,9 +10,9 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { startEtcd } from '#support/servers/etcd.ts';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
-import { startEtcd } from '../../../../../test/support/servers/etcd.ts';
 import { connect, type LockClient } from '../../../../holdfast/src/client/client.ts';
 
 const SIDES = 2;

@@ -3,15 +3,10 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import {
-  countingPool,
-  hasPostgres,
-  startClient,
-  usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
-import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
+import { countingPool, hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
+import { poolWithoutListen } from '#support/without-listen.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { LockClient } from '../../client/client.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { listLoadedModules } from '../../../../../test/support/loaded-modules.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { listLoadedModules } from '#support/loaded-modules.ts';
 
 test('an owner and a guest load nothing from the etcd package', async () => {
   const loaded = await listLoadedModules(temporaryDirectory());

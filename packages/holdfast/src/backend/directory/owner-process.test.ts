@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { hostname } from 'node:os';
 import { expect, onTestFinished, test } from 'vitest';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Owner } from '../../storage/file/owner.ts';
 import { isStopped } from './owner-process.ts';
 

@@ -10,7 +10,7 @@ import {
   SESSION,
   temporaryDirectory,
   versions,
-} from '../../../../../test/support/directory.ts';
+} from '#support/directory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';

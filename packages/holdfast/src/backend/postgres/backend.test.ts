@@ -9,15 +9,15 @@ import {
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
+} from '#support/postgres-backend.ts';
 import {
   loseStandby,
   startPgBouncer,
   startPostgres,
   whileCancellingWaits,
-} from '../../../../../test/support/servers/postgres.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import type { Backend } from '../contract.ts';
 import { toHoldfastError } from './faults.ts';
 import { open } from './open.ts';

@@ -1,5 +1,5 @@
 import { afterAll, describe, it } from 'vitest';
-import { hasPostgres, ROUTES, usePostgres } from '../../../../../test/support/postgres-backend.ts';
+import { hasPostgres, ROUTES, usePostgres } from '#support/postgres-backend.ts';
 import { backendSuite } from '../../testing/backend/suite.ts';
 import type { Backend } from '../contract.ts';
 import { open } from './open.ts';

@@ -11,9 +11,9 @@ import {
   openSession,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import { startPgBouncer } from '../../../../../test/support/servers/postgres.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+} from '#support/postgres-backend.ts';
+import { startPgBouncer } from '#support/servers/postgres.ts';
+import { eventually, within } from '#support/waiting.ts';
 import { ManualClock, sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { open } from './open.ts';

@@ -7,8 +7,8 @@ import {
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
+} from '#support/postgres-backend.ts';
+import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 

@@ -1,21 +1,17 @@
 /** Tests that failovers and restores start a new epoch, and that tokens keep increasing. */
 import { execFileSync } from 'node:child_process';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { locate } from '../../../../../scripts/packages.mjs';
 import {
   hasPostgres,
   openSession,
   put,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import {
-  startPostgres,
-  startStandby,
-  stopReplication,
-} from '../../../../../test/support/servers/postgres.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+} from '#support/postgres-backend.ts';
+import { startPostgres, startStandby, stopReplication } from '#support/servers/postgres.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { eventually } from '#support/waiting.ts';
+import { locate } from '../../../../../scripts/packages.mjs';
 import { connect } from '../../client/client.ts';
 import { open } from './open.ts';
 

@@ -1,12 +1,8 @@
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { listLoadedModules } from '../../../../../test/support/loaded-modules.ts';
-import {
-  hasPostgres,
-  startClient,
-  usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import { PLANT_OPERATORS, startPostgres } from '../../../../../test/support/servers/postgres.ts';
+import { listLoadedModules } from '#support/loaded-modules.ts';
+import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
+import { PLANT_OPERATORS, startPostgres } from '#support/servers/postgres.ts';
 import { open } from './open.ts';
 import { tryInstallSql } from './schema.ts';
 

@@ -9,14 +9,14 @@ import {
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
+} from '#support/postgres-backend.ts';
 import {
   loseStandby,
   startPgBouncer,
   startPostgres,
   whileCancellingWaits,
-} from '../../../../../test/support/servers/postgres.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { eventually, within } from '#support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { LIMITS, type Operation } from '../contract.ts';

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { hasPostgres, ROUTES, usePostgres } from '#support/postgres-backend.ts';
 import { primitiveCases } from '../../../../../test/suites/primitives/cases.ts';
 import { advanceRealTime } from '../../../../../test/suites/primitives/real-time.ts';
 import { runPrimitiveCase } from '../../../../../test/suites/primitives/run.ts';
 import type { Fixture } from '../../../../../test/suites/primitives/world.ts';
-import { hasPostgres, ROUTES, usePostgres } from '../../../../../test/support/postgres-backend.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { Backend } from '../contract.ts';
 import { open } from './open.ts';

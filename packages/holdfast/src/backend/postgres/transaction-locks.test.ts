@@ -1,7 +1,7 @@
 /** Tests lock requests that compete with a transaction holding the same lock via `hold_names`. */
 import type pg from 'pg';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { runCommand } from '../../../../../test/support/commands.ts';
+import { runCommand } from '#support/commands.ts';
 import {
   connectPg,
   hasPooler,
@@ -11,8 +11,8 @@ import {
   ROUTES,
   startClient,
   usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
-import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
+} from '#support/postgres-backend.ts';
+import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';

@@ -1,8 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 
 const times = <T>(count: number, make: (i: number) => Promise<T>): Promise<T[]> =>

@@ -2,13 +2,8 @@ import { randomUUID } from 'node:crypto';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import {
-  countPaths,
-  type Redis,
-  startRedis,
-  startRedisCluster,
-} from '../../../../../test/support/servers/redis.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { countPaths, type Redis, startRedis, startRedisCluster } from '#support/servers/redis.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { backendSuite } from '../../testing/backend/suite.ts';
 import type { Backend } from '../contract.ts';

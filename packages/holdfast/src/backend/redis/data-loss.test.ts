@@ -1,8 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, type TestContext, test } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { type Redis, startRedis, startReplica } from '../../../../../test/support/servers/redis.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { type Redis, startRedis, startReplica } from '#support/servers/redis.ts';
 import { connect, type LockClientOptions } from '../../client/client.ts';
 
 const TTL_MS = 2_000;

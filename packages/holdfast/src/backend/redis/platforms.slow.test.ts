@@ -3,16 +3,16 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Redis as IoRedis } from 'ioredis';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { runCommand } from '../../../../../test/support/commands.ts';
-import { lockRequest, SESSION } from '../../../../../test/support/directory.ts';
-import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
-import { countPaths, type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import { runCommand } from '#support/commands.ts';
+import { lockRequest, SESSION } from '#support/directory.ts';
+import { freePort, installed } from '#support/servers/daemon.ts';
+import { countPaths, type Redis, startRedis } from '#support/servers/redis.ts';
 import {
   REDIS_PLATFORMS,
   type Restrictions,
   startRestricted,
-} from '../../../../../test/support/servers/redis-platforms.ts';
+} from '#support/servers/redis-platforms.ts';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';

@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, describe, it } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
+import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { primitiveCases } from '../../../../../test/suites/primitives/cases.ts';
 import { advanceRealTime } from '../../../../../test/suites/primitives/real-time.ts';
 import { runPrimitiveCase } from '../../../../../test/suites/primitives/run.ts';
 import type { Fixture } from '../../../../../test/suites/primitives/world.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { open } from './open.ts';
 

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { countPaths, type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { countPaths, type Redis, startRedis } from '#support/servers/redis.ts';
 import { seededRandom } from '../../base/random.ts';
 import type { Backend, Batch, Operation, Result } from '../contract.ts';
 import { openMemoryBackend } from '../memory.ts';

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { inThread } from '../../../../../test/support/source-thread.ts';
+import { inThread } from '#support/source-thread.ts';
 import { makeDirectory, toPath } from './directories.ts';
 
 let root: string;

@@ -6,15 +6,11 @@ import { join } from 'node:path';
 import pg from 'pg';
 import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { runCommand } from '../../../../../test/support/commands.ts';
-import { runOnce } from '../../../../../test/support/schedules.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import {
-  postgresCommands,
-  startPgBouncer,
-  startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { runCommand } from '#support/commands.ts';
+import { runOnce } from '#support/schedules.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect } from '../../client/client.ts';
 import { findingMetrics } from '../../integrations/metrics.ts';
 import { EXIT } from '../exit-codes.ts';

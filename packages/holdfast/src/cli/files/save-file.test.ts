@@ -10,9 +10,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { installed } from '#support/servers/daemon.ts';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
 
 let directory: string;
 let target: string;

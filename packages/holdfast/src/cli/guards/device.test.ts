@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { CharacterDevice, type DeviceOptions, openDevice } from './device.ts';
 
 const isWindows = process.platform === 'win32';

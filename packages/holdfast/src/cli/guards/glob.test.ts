@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { measureCpuMs } from '../../../../../test/support/cpu-time.ts';
+import { measureCpuMs } from '#support/cpu-time.ts';
 import { globPattern } from './glob.ts';
 
 const textOf = (...characters: string[]): fc.Arbitrary<string> =>

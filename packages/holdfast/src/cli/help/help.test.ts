@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { runCommand } from '../../../../../test/support/commands.ts';
+import { runCommand } from '#support/commands.ts';
 import { loadProgram, runProgram } from '../program.ts';
 
 async function help(...path: string[]): Promise<string> {

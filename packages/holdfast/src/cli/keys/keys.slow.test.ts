@@ -6,14 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import {
-  failed,
-  openTestStore,
-  printed,
-  runCommand,
-} from '../../../../../test/support/commands.ts';
-import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { failed, openTestStore, printed, runCommand } from '#support/commands.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import { EXIT } from '../exit-codes.ts';
 import { command as del } from './del.ts';

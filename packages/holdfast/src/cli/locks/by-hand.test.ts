@@ -1,13 +1,8 @@
 /** Checks the output and exit codes of the commands that show, take, and break locks manually. */
 import { hostname } from 'node:os';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import {
-  failed,
-  openTestStore,
-  printed,
-  type TestStore,
-} from '../../../../../test/support/commands.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { failed, openTestStore, printed, type TestStore } from '#support/commands.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { acquire, ensureNotOwnLock } from './acquire.ts';

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { expect, onTestFinished, test } from 'vitest';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 import { signalSession } from './process-groups.ts';
 
 test.runIf(process.platform === 'linux')('a session of zombies counts as ended', async () => {

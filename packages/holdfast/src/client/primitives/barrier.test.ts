@@ -1,7 +1,7 @@
 /** Tests barriers that only open briefly, and waiting during an outage. */
 import { expect, it, vi } from 'vitest';
+import { NEVER_ARRIVES, setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
-import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 
 it.each([true, false])(

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { beginEpoch, NEVER_ARRIVES } from '../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ARRIVES } from '#support/clients.ts';
 import type { Backend } from '../../backend/contract.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';

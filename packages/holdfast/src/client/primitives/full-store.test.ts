@@ -1,6 +1,6 @@
 /** Tests that a full store rejects operations that need space, but allows any that free it. */
 import { expect, it } from 'vitest';
-import { GRANTS, setUp } from '../../../../../test/support/clients.ts';
+import { GRANTS, setUp } from '#support/clients.ts';
 
 it.each(GRANTS)('%s can be released, but not taken', async (_, take) => {
   const { locks, tables, queues } = await setUp();

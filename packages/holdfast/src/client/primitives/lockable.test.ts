@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
-import { statsOf } from '../../../../../test/support/client-stats.ts';
-import { setUp } from '../../../../../test/support/clients.ts';
+import { statsOf } from '#support/client-stats.ts';
+import { setUp } from '#support/clients.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';

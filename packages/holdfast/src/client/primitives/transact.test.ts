@@ -1,7 +1,7 @@
 /** Transactions with concurrent writers. */
 
 import { expect, it, vi } from 'vitest';
-import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ARRIVES, setUp } from '#support/clients.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { LockClient } from '../client.ts';
 import type { Transaction } from './transact.ts';

@@ -1,7 +1,7 @@
 /** Tests how a view catches up, fails, and closes. */
 import { expect, it, vi } from 'vitest';
-import { beginEpoch, NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
-import { untilCollected } from '../../../../../test/support/garbage.ts';
+import { beginEpoch, NEVER_ARRIVES, setUp } from '#support/clients.ts';
+import { untilCollected } from '#support/garbage.ts';
 import { failWith } from '../../testing/verdicts.ts';
 import { Reader } from '../reader.ts';
 

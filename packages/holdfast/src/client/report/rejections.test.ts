@@ -1,6 +1,6 @@
 /** Tests that records of rejected writes are limited in number and eventually expire. */
 import { expect, it, vi } from 'vitest';
-import { setUp } from '../../../../../test/support/clients.ts';
+import { setUp } from '#support/clients.ts';
 
 const HOUR_MS = 3_600_000;
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { runOnce } from '../../../../../test/support/schedules.ts';
+import { runOnce } from '#support/schedules.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { LockClient } from '../client.ts';

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { statsOf } from '#support/client-stats.ts';
 import { GOOD_CONDITIONS } from '../../../../../test/suites/simulation/network.ts';
 import { SimulatedWorld } from '../../../../../test/suites/simulation/world.ts';
-import { statsOf } from '../../../../../test/support/client-stats.ts';
 import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { removeLockSchedule } from '../../operator/schedules.ts';

@@ -1,6 +1,6 @@
 /** Tests which operations are batched together, and how delayed duplicates are handled. */
 import { expect, it, vi } from 'vitest';
-import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
+import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '#support/clients.ts';
 import { LIMITS } from '../../backend/contract.ts';
 import { delay, onMethod } from '../../testing/verdicts.ts';
 

@@ -1,6 +1,6 @@
 /** The health check before each renewal. */
 import { expect, it, vi } from 'vitest';
-import { setUp, TTL_MS } from '../../../../../test/support/clients.ts';
+import { setUp, TTL_MS } from '#support/clients.ts';
 import { sleep } from '../../base/clock.ts';
 import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 

@@ -1,9 +1,9 @@
 /** Tests when sessions are opened and closed. */
 
 import { describe, expect, it, vi } from 'vitest';
+import { statsOf } from '#support/client-stats.ts';
+import { beginEpoch, setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
-import { statsOf } from '../../../../../test/support/client-stats.ts';
-import { beginEpoch, setUp, TTL_MS } from '../../../../../test/support/clients.ts';
 import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
 
 it('a client that holds nothing sends nothing after one TTL, and can go on', async () => {

@@ -11,13 +11,9 @@ import {
   readNote,
   type Sql,
   writeNote,
-} from '../../../../../test/support/guards/databases.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import {
-  type Postgres,
-  postgresCommands,
-  startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
+} from '#support/guards/databases.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';

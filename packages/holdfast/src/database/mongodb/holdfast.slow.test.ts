@@ -13,10 +13,10 @@ import {
   test,
   vi,
 } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Mongo, startMongo } from '../../../../../test/support/servers/mongodb.ts';
-import { held } from '../../../../../test/support/stores/cases.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Mongo, startMongo } from '#support/servers/mongodb.ts';
+import { held } from '#support/stores/cases.ts';
+import { eventually } from '#support/waiting.ts';
 import { openMemoryBackend, openTestBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';

@@ -1,7 +1,7 @@
 import { Mongoose } from 'mongoose';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Mongo, startMongo } from '../../../../../test/support/servers/mongodb.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Mongo, startMongo } from '#support/servers/mongodb.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';

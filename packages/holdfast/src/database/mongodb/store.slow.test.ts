@@ -1,9 +1,9 @@
 /** Tests jobs and effects on a slow replica set. The other job tests are in test/suites/jobs. */
 import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { startMongo } from '../../../../../test/support/servers/mongodb.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startMongo } from '#support/servers/mongodb.ts';
+import { eventually } from '#support/waiting.ts';
 import { CODES } from './errors.ts';
 import { createHoldfast } from './index.ts';
 

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
+import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import {
   admin,
   clients,
@@ -18,7 +18,7 @@ import {
   server,
   takeGrants,
   useShop,
-} from '../../../../../test/support/orms/mysql-shop.ts';
+} from '#support/orms/mysql-shop.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';

@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { createPool } from 'mysql2/promise';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { MYSQL_ORMS, type MysqlOrm } from '../../../../../test/support/orms/mysql-clients.ts';
+import { MYSQL_ORMS, type MysqlOrm } from '#support/orms/mysql-clients.ts';
 import {
   admin,
   clients,
@@ -17,7 +17,7 @@ import {
   select,
   server,
   useShop,
-} from '../../../../../test/support/orms/mysql-shop.ts';
+} from '#support/orms/mysql-shop.ts';
 import type { Holdfast } from '../../index.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { createHoldfast, type MysqlHoldfastOptions } from './index.ts';

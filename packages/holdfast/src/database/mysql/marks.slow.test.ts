@@ -16,7 +16,7 @@ import {
   select,
   takeGrants,
   useShop,
-} from '../../../../../test/support/orms/mysql-shop.ts';
+} from '#support/orms/mysql-shop.ts';
 import { deferred } from '../../base/deferred.ts';
 import { createHoldfast } from './index.ts';
 

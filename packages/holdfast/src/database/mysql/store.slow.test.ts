@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
+import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import {
   admin,
   clients,
@@ -14,8 +14,8 @@ import {
   select,
   server,
   useShop,
-} from '../../../../../test/support/orms/mysql-shop.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+} from '#support/orms/mysql-shop.ts';
+import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';

@@ -7,14 +7,9 @@ import { MikroORM, EntitySchema as MikroSchema, RequestContext } from '@mikro-or
 import { Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
-import {
-  type Library,
-  openMikroOrm,
-  openSequelize,
-  openTypeorm,
-} from '../../../../../test/support/orms/libraries.ts';
-import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-backend.ts';
+import { customersOf, openPool } from '#support/orms/database.ts';
+import { type Library, openMikroOrm, openSequelize, openTypeorm } from '#support/orms/libraries.ts';
+import { hasPostgres, usePostgres } from '#support/postgres-backend.ts';
 import { createHoldfast as createMysqlHoldfast } from '../mysql/index.ts';
 import { createHoldfast as createPostgresHoldfast } from '../postgres/index.ts';
 import type { Foreign } from './foreign.ts';

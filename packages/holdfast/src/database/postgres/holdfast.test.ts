@@ -6,16 +6,16 @@
 import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import { installSql } from '../../../../../test/support/guard-schema.ts';
-import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { installSql } from '#support/guard-schema.ts';
+import { grantOfStep, RULE_CASES } from '#support/rule-cases.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
+} from '#support/servers/postgres.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';

@@ -7,15 +7,15 @@ import type { Socket } from 'node:net';
 import type pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';

@@ -10,16 +10,16 @@ import { runInNewContext } from 'node:vm';
 import type pg from 'pg';
 import { Sequelize, type Transaction } from 'sequelize';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+} from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { deferred } from '../../base/deferred.ts';
 import { COLUMNS } from '../../jobs/store/schema.ts';
 import { createHoldfast, type PostgresHoldfastOptions } from './index.ts';

@@ -5,13 +5,9 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { hasPostgres } from '../../../../../test/support/postgres-backend.ts';
-import {
-  loseStandby,
-  startPostgres,
-  whileCancellingWaits,
-} from '../../../../../test/support/servers/postgres.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { hasPostgres } from '#support/postgres-backend.ts';
+import { loseStandby, startPostgres, whileCancellingWaits } from '#support/servers/postgres.ts';
+import { eventually } from '#support/waiting.ts';
 import { createHoldfast } from './index.ts';
 
 async function start() {

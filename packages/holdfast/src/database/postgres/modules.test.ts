@@ -1,7 +1,7 @@
 /** A program only loads the code for the features that it uses. */
 import { describe, expect, test } from 'vitest';
-import { listModulesOf } from '../../../../../test/support/loaded-modules.ts';
-import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-backend.ts';
+import { listModulesOf } from '#support/loaded-modules.ts';
+import { hasPostgres, usePostgres } from '#support/postgres-backend.ts';
 
 const OPTIONAL = [
   /^follow\//,

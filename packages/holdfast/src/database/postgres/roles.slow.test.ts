@@ -3,18 +3,18 @@
 import { execFileSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { locate } from '../../../../../scripts/packages.mjs';
-import { installSql } from '../../../../../test/support/guard-schema.ts';
-import { ORMS } from '../../../../../test/support/orms/clients.ts';
-import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
+import { installSql } from '#support/guard-schema.ts';
+import { ORMS } from '#support/orms/clients.ts';
+import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
 import {
   PLANT_OPERATORS,
   type Postgres,
   postgresCommands,
   startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
+} from '#support/servers/postgres.ts';
+import { locate } from '../../../../../scripts/packages.mjs';
 import { connect } from '../../client/client.ts';
 import { createHoldfast, protectTable } from './index.ts';
 

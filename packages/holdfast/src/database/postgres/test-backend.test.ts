@@ -3,13 +3,9 @@
  * cases are in `prove test-runners`.
  */
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
-import {
-  hasPostgres,
-  startClient,
-  usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
+import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
 import { createHoldfast } from './index.ts';
 
 describe.skipIf(!hasPostgres)('a backend in memory', () => {

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { postgresCommands, startPostgres } from '../../../../../test/support/servers/postgres.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { findTransactionControl, splitStatements } from './transaction-control.ts';
 
 const STATEMENTS = [

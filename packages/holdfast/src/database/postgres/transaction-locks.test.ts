@@ -7,14 +7,10 @@ import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import { openPool } from '#support/orms/database.ts';
+import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { openPool } from '../../../../../test/support/orms/database.ts';
-import {
-  hasPostgres,
-  startClient,
-  usePostgres,
-} from '../../../../../test/support/postgres-backend.ts';
 import { copy } from '../../backend/copy.ts';
 import { grantsSql } from '../../backend/postgres/schema.ts';
 import type { LockClientOptions } from '../../client/client.ts';

@@ -11,15 +11,9 @@ import { Kysely, PostgresDialect, sql } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { locate } from '../../../../../scripts/packages.mjs';
-import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
-import {
-  asRole,
-  customersOf,
-  openPool,
-  prepareShop,
-} from '../../../../../test/support/orms/database.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { ORMS, type Orm } from '#support/orms/clients.ts';
+import { asRole, customersOf, openPool, prepareShop } from '#support/orms/database.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   loseStandby,
   type PgBouncer,
@@ -28,7 +22,8 @@ import {
   startPgBouncer,
   startPostgres,
   whileCancellingWaits,
-} from '../../../../../test/support/servers/postgres.ts';
+} from '#support/servers/postgres.ts';
+import { locate } from '../../../../../scripts/packages.mjs';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';

@@ -7,11 +7,11 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { ORMS, type Orm } from '#support/orms/clients.ts';
+import { customersOf, openPool } from '#support/orms/database.ts';
+import { hasPostgres, startClient } from '#support/postgres-backend.ts';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
-import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
-import { hasPostgres, startClient } from '../../../../../test/support/postgres-backend.ts';
-import { type Postgres, startPostgres } from '../../../../../test/support/servers/postgres.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import {

@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { beforeAll, describe, expect, test } from 'vitest';
+import { temporaryDirectory } from '#support/directory.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { loadSqlite } from '#support/stores/sqlite.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { loadSqlite } from '../../../../../test/support/stores/sqlite.ts';
 import { createHoldfast } from './index.ts';
 
 const PROGRAM = fileURLToPath(

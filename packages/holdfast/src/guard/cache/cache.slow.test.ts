@@ -11,14 +11,10 @@ import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
-import { listening } from '../../../../../test/support/listening.ts';
-import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import {
-  type HttpServer,
-  startNginx,
-  startVarnish,
-} from '../../../../../test/support/servers/cache.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { listening } from '#support/listening.ts';
+import { MemoryMarks } from '#support/memory-marks.ts';
+import { type HttpServer, startNginx, startVarnish } from '#support/servers/cache.ts';
+import { installed } from '#support/servers/daemon.ts';
 import { CacheAgent, type CacheAgentOptions, type CacheTarget, guardCache } from './agent.ts';
 import { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';
 

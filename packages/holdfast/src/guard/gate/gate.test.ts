@@ -1,6 +1,6 @@
 /** Tests gate behavior that the shared cases in `../suite.slow.test.ts` don't cover. */
 import { expect, test, vi } from 'vitest';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { temporaryDirectory } from '#support/directory.ts';
 import { type GateHandle, openGate } from './gate.ts';
 
 const resource = 'door';

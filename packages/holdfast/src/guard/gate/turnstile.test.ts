@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
-import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
+import { MemoryMarks } from '#support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 import type { Operation } from './operations.ts';

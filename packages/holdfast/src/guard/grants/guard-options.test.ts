@@ -1,7 +1,7 @@
 /** A mistyped option must not silently switch off a protection. */
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
-import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { createHoldfast } from '../../database/postgres/holdfast.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';

@@ -11,9 +11,9 @@ import {
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
-import { listening } from '../../../../../test/support/listening.ts';
-import { MemoryMarks } from '../../../../../test/support/memory-marks.ts';
-import { within } from '../../../../../test/support/waiting.ts';
+import { listening } from '#support/listening.ts';
+import { MemoryMarks } from '#support/memory-marks.ts';
+import { within } from '#support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';

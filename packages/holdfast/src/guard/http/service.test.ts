@@ -4,8 +4,8 @@ import { createServer, type IncomingMessage, type RequestListener } from 'node:h
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
-import { listening } from '../../../../../test/support/listening.ts';
-import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { listening } from '#support/listening.ts';
+import { freshDirectory } from '#support/servers/daemon.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';

@@ -6,15 +6,15 @@ import { join } from 'node:path';
 import pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { Authority } from '../../../../../test/support/servers/certificate-authority.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
+import { Authority } from '#support/servers/certificate-authority.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { MAIN } from '#support/servers/holdfast.ts';
 import {
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
-} from '../../../../../test/support/servers/postgres.ts';
+} from '#support/servers/postgres.ts';
 import { checkDatabase, type Database, withConnection } from './database.ts';
 import { environmentThroughProxy } from './environment.ts';
 import { takeOver } from './mark.ts';

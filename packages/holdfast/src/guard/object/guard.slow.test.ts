@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { markOf } from '../../../../../test/support/marks.ts';
-import { ObjectServer } from '../../../../../test/support/servers/object-server.ts';
+import { markOf } from '#support/marks.ts';
+import { ObjectServer } from '#support/servers/object-server.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';

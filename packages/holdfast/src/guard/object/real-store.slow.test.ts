@@ -1,7 +1,7 @@
 /** Runs the guard on a real object store: SeaweedFS, or the bucket that HOLDFAST_TEST_S3_URL names. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type SeaweedFS, startSeaweedFS } from '../../../../../test/support/servers/seaweedfs.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type SeaweedFS, startSeaweedFS } from '#support/servers/seaweedfs.ts';
 import { guardObjects, type ObjectGuard, type ObjectStoreOptions } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });

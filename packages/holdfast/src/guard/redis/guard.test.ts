@@ -1,10 +1,10 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { markOf } from '../../../../../test/support/marks.ts';
-import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Redis, startRedis } from '../../../../../test/support/servers/redis.ts';
+import { markOf } from '#support/marks.ts';
+import { grantOfStep, RULE_CASES } from '#support/rule-cases.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { GrantData } from '../../model/grant.ts';

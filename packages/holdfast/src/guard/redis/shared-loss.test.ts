@@ -1,8 +1,8 @@
 /** Tests a guard that shares its Redis server with the locks. */
 import { Redis } from 'ioredis';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { startRedis } from '../../../../../test/support/servers/redis.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startRedis } from '#support/servers/redis.ts';
 import { connect } from '../../client/client.ts';
 import { guardRedis } from './guard.ts';
 

@@ -1,7 +1,7 @@
 /** Tests `guardResource` behavior that the shared cases in `../suite.slow.test.ts` don't cover. */
 
 import { expect, test } from 'vitest';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { temporaryDirectory } from '#support/directory.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../../client/client.ts';
 import { guardResource, type MarkCheck } from './guard.ts';

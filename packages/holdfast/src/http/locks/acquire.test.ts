@@ -1,6 +1,6 @@
 /** Tests acquire timeouts. `test/integration/http-locks/` tests the API over HTTP. */
 import { expect, test } from 'vitest';
-import { setUp } from '../../../../../test/support/clients.ts';
+import { setUp } from '#support/clients.ts';
 import { sleep } from '../../base/clock.ts';
 import { acquire } from './acquire.ts';
 

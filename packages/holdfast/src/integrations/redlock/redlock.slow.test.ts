@@ -1,12 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { untilCollected } from '../../../../../test/support/garbage.ts';
-import { realRedlock } from '../../../../../test/support/real-redlock.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { startRedis } from '../../../../../test/support/servers/redis.ts';
-import { eventually } from '../../../../../test/support/waiting.ts';
+import { untilCollected } from '#support/garbage.ts';
+import { realRedlock } from '#support/real-redlock.ts';
+import { installed } from '#support/servers/daemon.ts';
+import { startProxy } from '#support/servers/proxy.ts';
+import { startRedis } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
 import { connect } from '../../client/client.ts';
 import { guardRedis } from '../../guard/redis/index.ts';
 import * as adapter from './index.ts';

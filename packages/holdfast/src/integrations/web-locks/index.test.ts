@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
-import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { inThread } from '../../../../../test/support/source-thread.ts';
+import { NEVER_ARRIVES, setUp } from '#support/clients.ts';
+import { temporaryDirectory } from '#support/directory.ts';
+import { inThread } from '#support/source-thread.ts';
 import { connect } from '../../client/client.ts';
 import { webLocks } from './index.ts';
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { setUp } from '../../../../../test/support/clients.ts';
-import { makeOverdue, YEARLY } from '../../../../../test/support/schedules.ts';
+import { setUp } from '#support/clients.ts';
+import { makeOverdue, YEARLY } from '#support/schedules.ts';
 import { type Clock, sleep } from '../../base/clock.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import { write } from '../../client/write.ts';

@@ -2,8 +2,8 @@
 import { spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import { freePort } from '#support/servers/daemon.ts';
 import type { Context } from '../../../../../scripts/experiment.ts';
-import { freePort } from '../../../../support/servers/daemon.ts';
 import { endProcess } from '../../../support/hosts.ts';
 import type { PausePoint } from './pause.ts';
 import { Program } from './program.ts';

@@ -1,7 +1,7 @@
 /** Wraps a running example program. Stories can only observe its output. */
 import type { ChildProcessWithoutNullStreams } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import { eventually } from '../../../../support/waiting.ts';
+import { eventually } from '#support/waiting.ts';
 
 export const PATIENCE_MS = 60_000;
 

@@ -1,8 +1,9 @@
 /** Starts servers that several stories need. Witnesses run from the package tarball. */
+
+import { freePortRange } from '#support/servers/daemon.ts';
+import { type Etcd, startEtcdCluster } from '#support/servers/etcd.ts';
+import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import type { Context } from '../../../../../scripts/experiment.ts';
-import { freePortRange } from '../../../../support/servers/daemon.ts';
-import { type Etcd, startEtcdCluster } from '../../../../support/servers/etcd.ts';
-import { type Postgres, startPostgres } from '../../../../support/servers/postgres.ts';
 import { findLeader } from '../../../support/backends.ts';
 import type { Application } from './application.ts';
 

@@ -3,9 +3,9 @@
  * applied.
  */
 import { join } from 'node:path';
+import { installed } from '#support/servers/daemon.ts';
+import { within } from '#support/waiting.ts';
 import type { Context, Report, Results, Story } from '../../../../../scripts/experiment.ts';
-import { installed } from '../../../../support/servers/daemon.ts';
-import { within } from '../../../../support/waiting.ts';
 import { isolated } from '../../../support/hosts.ts';
 import { Application } from './application.ts';
 import { buildExample, type Edit, installFor } from './folders.ts';

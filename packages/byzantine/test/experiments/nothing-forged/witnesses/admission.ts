@@ -3,8 +3,8 @@
  * witness.
  */
 
+import { startWitnesses } from '#support/servers/witnesses.ts';
 import type { Context, Report } from '../../../../../../scripts/experiment.ts';
-import { startWitnesses } from '../../../../../../test/support/servers/witnesses.ts';
 import { seededRandom } from '../../../../../holdfast/src/base/random.ts';
 import {
   blockLock,

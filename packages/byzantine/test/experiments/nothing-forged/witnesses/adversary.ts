@@ -8,7 +8,7 @@ import {
   type LeaseDraft,
   type WitnessProcess,
   type WitnessProcesses,
-} from '../../../../../../test/support/servers/witnesses.ts';
+} from '#support/servers/witnesses.ts';
 import { toBase64url } from '../../../../../holdfast/src/base/base64url.ts';
 import type { Bytes } from '../../../../../holdfast/src/base/bytes.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';

@@ -1,7 +1,7 @@
 /** Scripted attacks on locks. Each returns the damage it did, or throws if it couldn't run. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import { draftLease } from '../../../../../../test/support/servers/witnesses.ts';
+import { draftLease } from '#support/servers/witnesses.ts';
 import { openBackend } from '../../../../../holdfast/src/backend/open.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
 import { revisionByClock } from '../../../../../holdfast/src/model/new-epoch.ts';

@@ -8,14 +8,14 @@
  */
 import { sign } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
-import type { Context, Report } from '../../../../../../scripts/experiment.ts';
-import { type Attempt, filesLine, propose } from '../../../../../../test/support/metadata.ts';
+import { type Attempt, filesLine, propose } from '#support/metadata.ts';
 import {
   draftLease,
   startWitnesses,
   type WitnessProcess,
   type WitnessProcesses,
-} from '../../../../../../test/support/servers/witnesses.ts';
+} from '#support/servers/witnesses.ts';
+import type { Context, Report } from '../../../../../../scripts/experiment.ts';
 import { type Random, seededRandom } from '../../../../../holdfast/src/base/random.ts';
 import { connect } from '../../../../../holdfast/src/client/client.ts';
 import { getCertificate } from '../../../../src/admission/certificates.ts';

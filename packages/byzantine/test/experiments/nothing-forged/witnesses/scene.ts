@@ -2,12 +2,9 @@
 import { existsSync, mkdtempSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
+import { listen } from '#support/listening.ts';
+import type { LeaseDraft, WitnessProcesses } from '#support/servers/witnesses.ts';
 import type { Context } from '../../../../../../scripts/experiment.ts';
-import { listen } from '../../../../../../test/support/listening.ts';
-import type {
-  LeaseDraft,
-  WitnessProcesses,
-} from '../../../../../../test/support/servers/witnesses.ts';
 import { openMemoryBackend } from '../../../../../holdfast/src/backend/memory.ts';
 import { seededRandom } from '../../../../../holdfast/src/base/random.ts';
 import { connect, type LockClient } from '../../../../../holdfast/src/client/client.ts';

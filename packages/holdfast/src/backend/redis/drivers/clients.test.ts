@@ -4,17 +4,17 @@ import { inspect, promisify } from 'node:util';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient, createCluster } from 'redis';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { SOURCE_FLAGS } from '../../../../../../scripts/source.mjs';
-import { listLoadedModules } from '../../../../../../test/support/loaded-modules.ts';
-import { installed } from '../../../../../../test/support/servers/daemon.ts';
+import { listLoadedModules } from '#support/loaded-modules.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   type Redis,
   startRedis,
   startRedisCluster,
   startReplica,
   startSentinel,
-} from '../../../../../../test/support/servers/redis.ts';
-import { eventually } from '../../../../../../test/support/waiting.ts';
+} from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
+import { SOURCE_FLAGS } from '../../../../../../scripts/source.mjs';
 import { connect, type LockClient } from '../../../index.ts';
 
 const OPTIONS = { waitTimeout: '30s', log: () => {} } as const;

@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient, createClientPool, createCluster, createSentinel, RESP_TYPES } from 'redis';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { Authority } from '../../../../../../test/support/servers/certificate-authority.ts';
-import { freePort, installed } from '../../../../../../test/support/servers/daemon.ts';
-import { startProxy } from '../../../../../../test/support/servers/proxy.ts';
+import { Authority } from '#support/servers/certificate-authority.ts';
+import { freePort, installed } from '#support/servers/daemon.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import {
   type Redis,
   type RedisCluster,
@@ -13,7 +13,7 @@ import {
   startRedis,
   startRedisCluster,
   startSentinel,
-} from '../../../../../../test/support/servers/redis.ts';
+} from '#support/servers/redis.ts';
 import type { Connector } from '../link.ts';
 import { createConnector, type RedisTarget } from './connector.ts';
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient, createCluster, createSentinel } from 'redis';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { installed } from '../../../../../../test/support/servers/daemon.ts';
+import { installed } from '#support/servers/daemon.ts';
 import {
   type Redis,
   type RedisCluster,
@@ -12,7 +12,7 @@ import {
   startRedisCluster,
   startReplica,
   startSentinel,
-} from '../../../../../../test/support/servers/redis.ts';
+} from '#support/servers/redis.ts';
 import { guardRedis } from '../../../guard/redis/index.ts';
 import { connect } from '../../../index.ts';
 import Redlock from '../../../integrations/redlock/index.ts';

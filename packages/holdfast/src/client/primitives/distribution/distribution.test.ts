@@ -5,8 +5,8 @@
 
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { statsOf } from '../../../../../../test/support/client-stats.ts';
-import { beginEpoch, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
+import { statsOf } from '#support/client-stats.ts';
+import { beginEpoch, setUp, TTL_MS } from '#support/clients.ts';
 import { faultyBackend } from '../../../testing/faults.ts';
 import {
   dropResponse,

@@ -1,8 +1,8 @@
 /** Cooldowns while the backend is slow or unreachable. */
 
 import { expect, it } from 'vitest';
-import { statsOf } from '../../../../../../test/support/client-stats.ts';
-import { setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
+import { statsOf } from '#support/client-stats.ts';
+import { setUp, TTL_MS } from '#support/clients.ts';
 import type { Rule, Verdict } from '../../../testing/verdicts.ts';
 import { delayResponse, dropRequest, dropResponse, onMethod } from '../../../testing/verdicts.ts';
 

@@ -3,13 +3,7 @@
  * on every backend.
  */
 import { expect, test } from 'vitest';
-import {
-  beginEpoch,
-  NEVER_ANSWERED,
-  NEVER_ARRIVES,
-  setUp,
-  TTL_MS,
-} from '../../../../../../test/support/clients.ts';
+import { beginEpoch, NEVER_ANSWERED, NEVER_ARRIVES, setUp, TTL_MS } from '#support/clients.ts';
 import {
   arriveLate,
   delay,

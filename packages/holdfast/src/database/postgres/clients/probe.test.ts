@@ -1,8 +1,8 @@
 /** Tests that unreliable clients are rejected at startup. */
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { openPool } from '../../../../../../test/support/orms/database.ts';
-import { hasPostgres, usePostgres } from '../../../../../../test/support/postgres-backend.ts';
+import { openPool } from '#support/orms/database.ts';
+import { hasPostgres, usePostgres } from '#support/postgres-backend.ts';
 import { createHoldfast } from '../index.ts';
 
 type Send = (text: string) => Promise<unknown>;

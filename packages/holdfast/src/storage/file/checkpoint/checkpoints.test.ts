@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { owning } from '../../../../../../test/support/owning.ts';
+import { owning } from '#support/owning.ts';
 import { utf8 } from '../../../base/bytes.ts';
 import { OrderedTable } from '../../table/ordered-table.ts';
 import { checkpointFile, draftCheckpointFile, heldFile, spareFile } from '../files.ts';
