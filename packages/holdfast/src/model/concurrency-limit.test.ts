@@ -43,3 +43,27 @@ test("a wait that's cancelled before it starts doesn't take a slot", async () =>
 
   expect(limit.isIdle).toBe(true);
 });
+
+test('lets queues take turns, and skips the tasks in them that were aborted', async () => {
+  const limit = new ConcurrencyLimit(1);
+  const started: string[] = [];
+  const aborting = new AbortController();
+  const run = (name: string, signal?: AbortSignal) =>
+    limit.run(async () => started.push(name), signal, name[0]);
+  void limit.enter();
+  const tasks = [
+    run('a1'),
+    run('a2', aborting.signal),
+    run('a3'),
+    run('a4'),
+    run('b1'),
+    run('b2'),
+    run('c1', aborting.signal),
+  ];
+
+  aborting.abort();
+  limit.leave();
+  await Promise.allSettled(tasks);
+
+  expect(started).toEqual(['a1', 'b1', 'a3', 'b2', 'a4']);
+});

@@ -24,7 +24,7 @@ const IDLE_MS = 10_000;
  * connection in the meantime.
  */
 const FROZEN_MS = 2_000;
-const URGENT = { group: 'urgent', member: {} };
+const URGENT = 'urgent';
 
 export interface QueryOptions {
   readonly values?: readonly unknown[];
