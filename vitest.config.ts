@@ -9,7 +9,7 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
  */
 const FIRST = [
   /(console|locks.run)\.slow\.test\.ts$/,
-  /(primitives|conformance|conformance-file|postgres.backend|examples|fuzz)(\.slow)?\.test\.ts$/,
+  /(primitives|conformance|postgres.backend|examples|fuzz)(\.slow)?\.test\.ts$/,
   /etcd.channel\.slow\.test\.ts$/,
   /(postgres|postgres.(transaction|with-lock))\.test\.ts$/,
   /./,
@@ -32,9 +32,6 @@ class LongFirst extends BaseSequencer {
  * process.
  */
 const ALONE = [
-  'packages/etcd/test/grpc/garbage.slow.test.ts',
-  'packages/etcd/src/kv/mvcc/pauses.slow.test.ts',
-  'packages/etcd/src/kv/mvcc/write/committer.test.ts',
   // Fake timers and a mocked clock would also drive the timers that earlier files have left behind.
   'test/suites/schedules/{postgres,*.slow}.test.ts',
   'packages/holdfast/src/database/sqlite/pace.test.ts',
