@@ -1,7 +1,7 @@
 /**
  * Smoke-tests the packed package in an empty project. Checks that it loads with both `import` and
- * `require`, that a lock and a scheduled command run, that the server serves the console, and that
- * the types resolve in both common module resolution modes.
+ * `require`, that a lock and a scheduled command run, that `holdfast console` serves its page, and
+ * that the types resolve in both common module resolution modes.
  */
 
 import { spawnSync } from 'node:child_process';
@@ -88,17 +88,17 @@ function writeProject(folder, entries) {
     'console.mjs',
     `import { spawn } from 'node:child_process';`,
     `import { createInterface } from 'node:readline';`,
-    `const args = ['${COMMAND}', 'server', 'run', '--store', 'memory:', '--listen', '127.0.0.1:0'];`,
+    `const args = ['${COMMAND}', 'console', './few', '--port', '0'];`,
     `const server = spawn(process.execPath, args);`,
     `process.on('exit', () => server.kill('SIGKILL'));`,
     `for await (const line of createInterface(server.stderr)) {`,
     `  const [url] = /http:..127.0.0.1:[0-9]+/.exec(line) ?? [];`,
     `  if (!url) continue;`,
-    `  const page = await fetch(url + '/console/');`,
+    `  const page = await fetch(url);`,
     `  if (page.ok) process.exit(0);`,
     `  throw new Error(await page.text());`,
     `}`,
-    `throw new Error('the server did not start');`,
+    `throw new Error('the console did not start');`,
   );
   // `witness deal` loads a dependency in a thread.
   file(
