@@ -21,8 +21,6 @@ const LANGUAGES: Readonly<Record<string, string>> = {
   mjs: 'js',
   yml: 'yaml',
   service: 'ini',
-  timer: 'ini',
-  Dockerfile: 'dockerfile',
 };
 
 export function collectPages(api: readonly ApiPage[]): Site {

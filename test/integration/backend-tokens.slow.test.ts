@@ -17,7 +17,7 @@ import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
 import { command as token } from '../../packages/holdfast/src/cli/locks/token.ts';
 import { command as advance } from '../../packages/holdfast/src/cli/store/advance.ts';
 import { connect } from '../../packages/holdfast/src/client/client.ts';
-import { revisionByClock } from '../../packages/holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../packages/holdfast/src/model/new-epoch.ts';
 import type { Token } from '../../packages/holdfast/src/model/token.ts';
 
 const URLS = {
@@ -62,7 +62,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
   test.each(['directory', 'postgres'] as const)(
     'a new store begins at the clock: %s',
     async (kind) => {
-      const byClock = revisionByClock(Date.now());
+      const byClock = tokenByClock(Date.now());
       expect(Math.min(...(await tokensOf(await open(await URLS[kind]()))))).toBeGreaterThan(
         byClock,
       );

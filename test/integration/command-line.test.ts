@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import { MAIN } from '#support/servers/holdfast.ts';
+import { MAIN } from '#support/cli.ts';
 import { EXIT } from '../../packages/holdfast/src/cli/exit-codes.ts';
 
 // Processes start slowly on a busy machine.

@@ -1,12 +1,12 @@
 /** Moves the locks from a guarded PostgreSQL database to another backend with `holdfast store copy --move`. */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { holdfast } from '#support/cli.ts';
 import { runCommand } from '#support/commands.ts';
 import { temporaryDirectory } from '#support/directory.ts';
 import { openPool } from '#support/orms/database.ts';
 import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { holdfast } from '#support/servers/holdfast.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import { eventually } from '#support/waiting.ts';
 import { grantsSql } from '../../packages/holdfast/src/backend/postgres/schema.ts';

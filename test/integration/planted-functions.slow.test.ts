@@ -6,9 +6,9 @@
 import { spawnSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { asRole, openPool } from '#support/orms/database.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import {
   createHoldfast,

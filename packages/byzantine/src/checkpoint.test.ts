@@ -1,6 +1,7 @@
 /** Tests the checkpoint and proof file formats, which we receive from other programs. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { toBase64 } from './base64.ts';
 import {
   parseCheckpoint,
   parseHashes,
@@ -8,7 +9,6 @@ import {
   parseSize,
   writeProofFile,
 } from './checkpoint.ts';
-import { toBase64 } from './note.ts';
 
 const HASH = toBase64(new Uint8Array(32).fill(7));
 const SHORT_HASH = toBase64(new Uint8Array(31));

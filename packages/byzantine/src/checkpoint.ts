@@ -6,7 +6,8 @@
 
 import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
-import { fromBase64, type Note, parseNote, toBase64 } from './note.ts';
+import { fromBase64, toBase64 } from './base64.ts';
+import { type Note, parseNote } from './note.ts';
 import { HASH_BYTES, type TreeHead } from './tree.ts';
 
 const PROOF_VERSION = 'c2sp.org/tlog-proof@v1';

@@ -21,13 +21,12 @@ import {
   concatBytes,
   type Ed25519Pair,
   generateEd25519,
-  getInt64,
   getUint32,
   publicEd25519,
-  putInt64,
   putUint32,
   utf8,
 } from 'holdfast/internal';
+import { fromBase64, toBase64 } from './base64.ts';
 
 /** A key's type byte: 1 for a log or holder, and 4 for a witness. */
 export type KeyType = 1 | 4;
@@ -164,8 +163,8 @@ function parseSignature(line: string): NoteSignature {
 /** Returns a signature line without its line feed. Only witness keys use `atSeconds`. */
 export function signNote(text: string, signer: SignerKey, atSeconds = 0): string {
   const signature = sign(null, signedBytes(text, signer.type, atSeconds), signer.secret);
-  const time = new Uint8Array(signer.type === WITNESS_KEY ? TIME_BYTES : 0);
-  if (signer.type === WITNESS_KEY) putInt64(time, 0, BigInt(atSeconds));
+  const time = Buffer.alloc(signer.type === WITNESS_KEY ? TIME_BYTES : 0);
+  if (signer.type === WITNESS_KEY) time.writeBigInt64BE(BigInt(atSeconds));
   return `— ${signer.name} ${toBase64(withKeyId(signer, concatBytes(time, signature)))}`;
 }
 
@@ -179,7 +178,8 @@ export function verifyNote({ text, signatures }: Note, keys: readonly VerifierKe
     const by = keys.find((key) => key.id === id && key.name === name);
     if (!by || valid.has(by)) continue;
     const isWitness = by.type === WITNESS_KEY;
-    const atSeconds = isWitness && bytes.length > TIME_BYTES ? Number(getInt64(bytes, 0)) : 0;
+    const hasTime = isWitness && bytes.length > TIME_BYTES;
+    const atSeconds = hasTime ? Number(Buffer.from(bytes).readBigInt64BE()) : 0;
     const signature = bytes.subarray(isWitness ? TIME_BYTES : 0);
     if (!verify(null, signedBytes(text, by.type, atSeconds), by.key, signature)) {
       throw new HoldfastError('invalid-proof', `The signature from ${name} is invalid.`);
@@ -197,16 +197,6 @@ export function withKeyId({ id }: VerifierKey, signature: Bytes): Bytes {
   const head = new Uint8Array(ID_BYTES);
   putUint32(head, 0, id);
   return concatBytes(head, signature);
-}
-
-export function toBase64(bytes: Bytes): string {
-  return Buffer.from(bytes).toString('base64');
-}
-
-/** Returns undefined for any text that `toBase64` does not write. */
-export function fromBase64(text: string): Bytes | undefined {
-  const bytes = Buffer.from(text, 'base64');
-  return bytes.toString('base64') === text ? bytes : undefined;
 }
 
 function hex(id: number): string {

@@ -15,12 +15,13 @@ import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { openBackend } from '../../holdfast/src/backend/open.ts';
 import { ManualClock } from '../../holdfast/src/base/clock.ts';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
-import { revisionByClock } from '../../holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../holdfast/src/model/new-epoch.ts';
 import { SIGNER_KEY } from '../../holdfast/src/model/signer-key.ts';
 import { consistencyProof, rootHash } from '../test/merkle-tree.ts';
 import { writeRequest } from './admission/messages.ts';
+import { toBase64 } from './base64.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
-import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from './note.ts';
+import { LOG_KEY, parseNote, signerKey, signNote, verifyNote } from './note.ts';
 import { parsePolicy } from './policy.ts';
 import { handleRequest } from './requests.ts';
 import { witnessServer } from './server.ts';
@@ -47,7 +48,7 @@ async function open(backend: Backend = openMemoryBackend(), logKey = log): Promi
 }
 
 function newRequest(): string {
-  const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+  const times = { token: tokenByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
   const claims = {
     group: 'all',
     lock: 'a',

@@ -6,9 +6,10 @@
 import { createHash } from 'node:crypto';
 import { type Backend, type Clock, HoldfastError } from 'holdfast';
 import { type Change, invalidArgument } from 'holdfast/backend';
-import { type Bytes, toBase64url } from 'holdfast/internal';
+import type { Bytes } from 'holdfast/internal';
 import { signClaims, signedText } from './admission/certificates.ts';
 import { setFirstVoteTime, type VoteOptions, Votes } from './admission/votes.ts';
+import { toBase64url } from './base64.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import { Replica } from './metadata/replica.ts';
 import {

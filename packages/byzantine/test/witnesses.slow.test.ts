@@ -6,10 +6,10 @@ import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { failed, printed, runCommand } from '#support/commands.ts';
 import { temporaryDirectory, versions } from '#support/directory.ts';
 import { accepts, freePort, installed, startDaemon } from '#support/servers/daemon.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import {
   draftLease,
   startWitnesses,

@@ -16,10 +16,10 @@ import {
   onTestFinished,
   test,
 } from 'vitest';
+import { holdfast, waitForOutput } from '#support/cli.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '#support/network-lock.ts';
 import { runOnce } from '#support/schedules.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { clockWithoutTimeouts } from '#support/waiting.ts';
 import { buildConsole } from '../../../scripts/console.mjs';

@@ -1,6 +1,6 @@
 /**
  * **Unstable.** Provides the `etcd://` lock backend. Holdfast loads this package automatically, so
- * you don't need to import it.
+ * you only need to import `open` to include the package in a bundle.
  */
 import { checkPackageVersion } from 'holdfast/internal';
 

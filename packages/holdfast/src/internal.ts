@@ -5,15 +5,12 @@
  */
 export { abortable, linkAbort, onAbort } from './base/abort.ts';
 export { backoff } from './base/backoff.ts';
-export { fromBase64url, toBase64url } from './base/base64url.ts';
 export {
   type Bytes,
   concatBytes,
   EMPTY,
   equalBytes,
-  getInt64,
   getUint32,
-  putInt64,
   putUint32,
   text,
   toHex,
@@ -58,12 +55,10 @@ export { errorMessage } from './model/errors.ts';
 export type { EtcdHealth } from './model/health.ts';
 export { NAME_LENGTH_MAX } from './model/names.ts';
 export {
-  checkRaise,
-  epochNumberByClock,
+  checkAdvance,
   FIRST_MS,
-  REVISION_MAX,
-  REVISIONS_PER_MS,
-  revisionByClock,
+  TOKENS_PER_MS,
+  tokenByClock,
 } from './model/new-epoch.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
 export { SIGNER_KEY } from './model/signer-key.ts';

@@ -13,7 +13,7 @@ import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
-import { MAIN } from '#support/servers/holdfast.ts';
+import { MAIN } from '#support/cli.ts';
 import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { startProxy } from '#support/servers/proxy.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';

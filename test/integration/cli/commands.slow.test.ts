@@ -10,7 +10,7 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { MAIN } from '#support/servers/holdfast.ts';
+import { MAIN } from '#support/cli.ts';
 import { eventually } from '#support/waiting.ts';
 import { connect as connectTo } from '../../../packages/holdfast/src/client/client.ts';
 import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
@@ -113,7 +113,7 @@ test('a store that is in use can be backed up, restored, and verified', async ()
   const restored = await start('store', 'restore', file, pathToFileURL(target).href).done;
   expect(restored).toMatchObject({
     code: 0,
-    out: expect.stringMatching(/\d records, revision \d{14}/),
+    out: expect.stringMatching(/\d records, last token \d{14}/),
   });
   expect((await start('store', 'verify', target).done).out).toContain('intact');
   expect((await start('store', 'verify', join(directory, 'nothing')).done).code).toBe(69);

@@ -5,9 +5,9 @@
 
 import { execFile } from 'node:child_process';
 import { expect, onTestFinished, test } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { openTestStore } from '#support/commands.ts';
 import { runOnce } from '#support/schedules.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 
 /** C0, DEL, C1, the separators of lines and paragraphs, and an override and an isolate of direction. */
 const NAME = 'a\x1b[2J\r\x07\x7f\x9b\u2028\u2029\u202e\u2066\nforged';

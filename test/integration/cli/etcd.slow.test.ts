@@ -7,7 +7,7 @@ import { installed } from '#support/servers/daemon.ts';
 import { startEtcd } from '#support/servers/etcd.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { runProgram } from '../../../packages/holdfast/src/cli/program.ts';
-import { revisionByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
 import { locate } from '../../../scripts/packages.mjs';
 
 const AHEAD = 2 ** 47;
@@ -70,7 +70,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
 
   test('adopt raises the tokens to the clock, or to --above', async () => {
     const { url, locks } = await openEtcd();
-    const byClock = revisionByClock(Date.now());
+    const byClock = tokenByClock(Date.now());
     expect((await locks.backend.status()).lastToken).toBeLessThan(byClock);
     const { out } = await holdfast('store', 'adopt', url, BACKEND_ID);
     expect(out).toContain(`now has the backend ID ${BACKEND_ID}`);

@@ -24,9 +24,9 @@ test('a backup of a directory in use is restored above the token of --above', as
   expect(JSON.parse(saved.out)).toEqual({ file, bytes: statSync(file).size });
   const restored = await runCommand(restore, [file, target, '--above', String(AHEAD), '--json']);
   const any = expect.any(Number);
-  expect(JSON.parse(restored.out)).toEqual({ records: any, revision: any });
+  expect(JSON.parse(restored.out)).toEqual({ records: any, lastToken: any });
   const verified = await runCommand(verify, [target, '--json']);
-  expect(JSON.parse(verified.out).revision).toBeGreaterThan(AHEAD);
+  expect(JSON.parse(verified.out).lastToken).toBeGreaterThan(AHEAD);
   expect(await versions(await member(target))).toEqual(await versions(backend));
 });
 

@@ -1,5 +1,5 @@
 /** A lock API replica that runs in a separate process, and dies without closing its sessions. */
-import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
+import { holdfast, waitForOutput } from '#support/cli.ts';
 import { eventually } from '#support/waiting.ts';
 import { Caller } from './caller.ts';
 

@@ -18,9 +18,9 @@ import { openBackend } from '../../../packages/holdfast/src/backend/open.ts';
 import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
-import { revisionByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
+import { MAIN } from '../cli.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
-import { MAIN } from './holdfast.ts';
 
 type Holder = 'alice' | 'bob';
 
@@ -164,7 +164,7 @@ export function draftLease(
   const nowMs = Math.floor(systemClock.wall());
   const claims = {
     group: 'all',
-    token: revisionByClock(nowMs),
+    token: tokenByClock(nowMs),
     key: publicEd25519(publicKey),
     holder: holder.text,
     expiresAtMs: nowMs + 60_000,

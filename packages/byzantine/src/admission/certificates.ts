@@ -10,14 +10,13 @@ import {
   type Bytes,
   concatBytes,
   EMPTY,
-  fromBase64url,
   getUint32,
   type LeaseClaims,
-  toBase64url,
   utf8,
   type VerifiedCertificate,
 } from 'holdfast/internal';
 import { type AskOptions, askWitnesses } from '../ask.ts';
+import { fromBase64url, toBase64url } from '../base64.ts';
 import { type SignerKey, type VerifierKey, withKeyId } from '../note.ts';
 import { findHolder, type Policy, requiredSigners } from '../policy.ts';
 import { RecentResults } from '../recent-results.ts';

@@ -10,14 +10,8 @@
 import { createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
-import {
-  EMPTY,
-  fromBase64url,
-  type LeaseClaims,
-  NAME_LENGTH_MAX,
-  parseObject,
-  utf8,
-} from 'holdfast/internal';
+import { EMPTY, type LeaseClaims, NAME_LENGTH_MAX, parseObject, utf8 } from 'holdfast/internal';
+import { fromBase64url } from '../base64.ts';
 import { findHolder, type Policy } from '../policy.ts';
 
 const LEASE = 'holdfast-lease/v1';

@@ -10,8 +10,8 @@ import {
   FIRST_MS,
   LEASE_MS_MAX,
   type LeaseClaims,
-  REVISIONS_PER_MS,
   SKEW_MS,
+  TOKENS_PER_MS,
 } from 'holdfast/internal';
 
 /** A token is the time of its request. A new one may be this old. */
@@ -59,12 +59,12 @@ interface Situation extends Times {
 }
 
 export function tokenAt(timeMs: number): Token {
-  return Math.floor((timeMs - FIRST_MS) * REVISIONS_PER_MS);
+  return Math.floor((timeMs - FIRST_MS) * TOKENS_PER_MS);
 }
 
 /** The latest time of a request that the witness has accepted, as far as the state of a lock and the floor show it. */
 export function latestTime(state: LockState, floor: Token): number {
-  const byToken = FIRST_MS + Math.max(floor, highestToken(state)) / REVISIONS_PER_MS;
+  const byToken = FIRST_MS + Math.max(floor, highestToken(state)) / TOKENS_PER_MS;
   return Math.max(byToken, state.keepUntilMs - LEASE_MS_MAX);
 }
 

@@ -5,7 +5,7 @@ import { type LocalGroup, startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../holdfast/src/base/node/ed25519.ts';
 import type { LeaseClaims } from '../../../holdfast/src/model/certification.ts';
-import { revisionByClock } from '../../../holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../../holdfast/src/model/new-epoch.ts';
 import { Witness } from '../witness.ts';
 import { signClaims, writeCertificate } from './certificates.ts';
 import { writeRelease, writeRequest } from './messages.ts';
@@ -23,7 +23,7 @@ function newGrant(name: 'alice' | 'bob', changes: Partial<LeaseClaims> = {}) {
   const { text: holder, secret } = group.keys[name];
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   clock.advance(1);
-  const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+  const times = { token: tokenByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
   const claims = {
     group: 'all',
     lock: 'a',
@@ -100,8 +100,8 @@ test('a request that comes after its release blocks nothing', async () => {
 test('requests outside the bounds or the policy change nothing', async () => {
   const before = await group.backends[0]!.records({ prefix: '', limit: 10 });
   const wrong: Record<string, Partial<LeaseClaims>> = {
-    'from the future': { token: revisionByClock(clock.wall() + 1_100) },
-    'too old': { token: revisionByClock(clock.wall() - 5_000) },
+    'from the future': { token: tokenByClock(clock.wall() + 1_100) },
+    'too old': { token: tokenByClock(clock.wall() - 5_000) },
     'too long': { expiresAtMs: clock.wall() + 61_100 },
     expired: { expiresAtMs: clock.wall() },
     'not for the group': { group: 'other' },

@@ -17,14 +17,13 @@ import {
   type Bytes,
   type Certification,
   EMPTY,
-  fromBase64url,
   type LeaseClaims,
   lockOfPath,
   matchesLock,
-  toBase64url,
   utf8,
   type VerifiedCertificate,
 } from 'holdfast/internal';
+import { fromBase64url, toBase64url } from '../base64.ts';
 import type { FileMetadata } from './file-metadata.ts';
 import type { MetadataLog, State } from './log.ts';
 import { hashJson, listLeaves, lookUp, type Trie, type Update } from './trie.ts';

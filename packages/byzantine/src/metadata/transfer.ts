@@ -5,17 +5,9 @@
  */
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
-import {
-  type Bytes,
-  EMPTY,
-  errorMessage,
-  fromBase64url,
-  linkAbort,
-  parseObject,
-  toBase64url,
-  utf8,
-} from 'holdfast/internal';
+import { type Bytes, EMPTY, errorMessage, linkAbort, parseObject, utf8 } from 'holdfast/internal';
 import { type AskOptions, connectWitness } from '../ask.ts';
+import { fromBase64url, toBase64url } from '../base64.ts';
 import type { SignerKey } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import type { Witness } from '../witness.ts';

@@ -8,15 +8,9 @@
 import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
 import { invalidArgument, systemRandom } from 'holdfast/backend';
-import {
-  type Bytes,
-  EMPTY,
-  fromBase64url,
-  parseObject,
-  toBase64url,
-  utf8,
-} from 'holdfast/internal';
+import { type Bytes, EMPTY, parseObject, utf8 } from 'holdfast/internal';
 import { type AskOptions, askWitnesses, type Post } from '../ask.ts';
+import { fromBase64url, toBase64url } from '../base64.ts';
 import { parseCheckpoint } from '../checkpoint.ts';
 import { parseNote, type SignerKey, type VerifierKey, verifyNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';

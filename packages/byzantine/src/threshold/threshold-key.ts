@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import { invalidArgument } from 'holdfast/backend';
 import type { Bytes } from 'holdfast/internal';
-import { fromBase64, toBase64 } from '../note.ts';
+import { fromBase64, toBase64 } from '../base64.ts';
 
 const COEFFICIENT_BYTES = 96;
 

@@ -5,7 +5,7 @@ import { afterAll, afterEach, expect, test, vi } from 'vitest';
 import { type Sent, startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { endorse, writeCertificate } from '../admission/certificates.ts';
-import { toBase64 } from '../note.ts';
+import { toBase64 } from '../base64.ts';
 import { calculate } from './curve-thread.ts';
 import { dealShares, readShare } from './threshold.ts';
 

@@ -9,7 +9,8 @@
  */
 
 import { invalidArgument } from 'holdfast/backend';
-import { type Bytes, EMPTY, fromBase64url, toBase64url } from 'holdfast/internal';
+import { type Bytes, EMPTY } from 'holdfast/internal';
+import { fromBase64url, toBase64url } from '../base64.ts';
 import type { VerifierKey } from '../note.ts';
 import { calculate, type Share } from './curve-thread.ts';
 import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './threshold-key.ts';

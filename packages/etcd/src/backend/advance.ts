@@ -1,24 +1,28 @@
-/**
- * Moves fencing tokens ahead based on the clock, to recover from data loss that the kv couldn't
- * detect.
- */
+/** Advances fencing tokens to the current time after a restore that no client noticed. */
 
 import type { Token } from 'holdfast';
-import { epochNumberByClock, revisionByClock } from 'holdfast/internal';
+import { TOKENS_PER_MS, tokenByClock } from 'holdfast/internal';
 import type { Kv } from '../kv/contract.ts';
 import { tokenAt } from '../kv/token.ts';
 import type { Header } from '../kv/transaction.ts';
 
-/** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
+const DAY_MS = 86_400_000;
+
+/**
+ * Ends all sessions. Later tokens will be higher than the clock's token, `above`, and the token that
+ * this function returns.
+ */
 export async function advanceFrom(
   kv: Kv,
   header: Header,
   { wallMs, above }: { readonly wallMs: number; readonly above: Token },
 ): Promise<Token> {
-  // Running clients accept only a higher epoch number than they know, and a restored store has forgotten its later epochs.
-  const epochNumber = Math.max(header.epochNumber + 1, epochNumberByClock(wallMs));
+  // Running clients only accept a higher epoch number than the one they know, and a restored cluster
+  // has forgotten its later epochs. So the number is at least the number of days since 2020.
+  const days = Math.floor(tokenByClock(wallMs) / TOKENS_PER_MS / DAY_MS);
+  const epochNumber = Math.max(header.epochNumber + 1, days);
   const raised = await kv.raiseEpoch(epochNumber, {
-    above: Math.max(above, revisionByClock(wallMs)),
+    above: Math.max(above, tokenByClock(wallMs)),
   });
   return tokenAt(raised, raised.revision);
 }

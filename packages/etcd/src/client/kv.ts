@@ -73,7 +73,7 @@ export class EtcdKv implements Kv {
       clock: inBackground(clock),
       bufferedBytesMax: config.watchBytesMax ?? WATCH_BYTES_MAX,
       toHeader: (header) => this.#epoch.header(header),
-      readEnd: (seen) => this.#epochRequests.readEnd(seen),
+      readLatestHeader: (seen) => this.#epochRequests.readLatestHeader(seen),
     });
     this.capabilities = {
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
@@ -88,7 +88,7 @@ export class EtcdKv implements Kv {
     const warn = onWarning ?? ((message: string) => process.emitWarning(message));
     this.#stopWatchingSpace = watchSpace(this.#channel, this.#clock, warn);
     const version = await readVersion(this.#channel);
-    await this.#epochRequests.readEnd();
+    await this.#epochRequests.readLatestHeader();
     const warning = version !== undefined && versionWarning(version);
     if (warning) onWarning?.(warning);
   }
@@ -138,7 +138,7 @@ export class EtcdKv implements Kv {
       if (ttlSeconds <= 0) throw leaseNotFound(id);
       this.#renewalTimeouts.set(id, ttlSeconds * 1_000);
       // Read the epoch number too, so that a client that only renews still notices a restore.
-      await abortable(this.#epochRequests.readEnd(), signal);
+      await abortable(this.#epochRequests.readLatestHeader(), signal);
       return { header: this.#epoch.header(header), id, ttlMs: ttlSeconds * 1_000 };
     } catch (error) {
       throw signal?.aborted ? abortError(signal, 'unknown') : error;

@@ -102,6 +102,16 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('a watch', () => {
     await expect(watch.next()).rejects.toMatchObject({ code: 'compacted' });
   });
 
+  it('fails if a new epoch started while it was disconnected', async () => {
+    const { kv, whileDisconnected } = await connectThroughProxy();
+    const watch = await startWatch(kv, 'epoch/');
+    await whileDisconnected(async () => {
+      await direct.raiseEpoch(1);
+      await putKey(direct, 'epoch/1');
+    });
+    await expect(watch.next()).rejects.toMatchObject({ code: 'compacted' });
+  });
+
   it('fails without affecting other watches if its reader falls too far behind', async () => {
     const { kv } = await connectThroughProxy({ watchBytesMax: 20_000 });
     const [slow, other] = [await startWatch(kv, 'slow/'), await startWatch(kv, 'other/')];

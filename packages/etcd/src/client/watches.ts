@@ -30,7 +30,7 @@ export interface WatchesOptions {
   readonly bufferedBytesMax: number;
   readonly toHeader: (header: ResponseHeader | undefined) => Header;
   /** Reads the newest revision. Fails if a restore has moved it below `seen`. */
-  readonly readEnd: (seen: Revision) => Promise<Header>;
+  readonly readLatestHeader: (seen: Revision) => Promise<Header>;
 }
 
 interface Watch {
@@ -230,7 +230,7 @@ export class Watches {
     let seen = 0;
     for (const watch of this.#watches) seen = Math.max(seen, watch.seen?.revision ?? 0);
     // The cluster may have been restored while we were disconnected.
-    const end = await this.#options.readEnd(seen).catch(() => undefined);
+    const end = await this.#options.readLatestHeader(seen).catch(() => undefined);
     if (!end) return this.#resumeLater();
     for (const watch of this.#watches) {
       // A watch that started during the backoff is already on the new stream.

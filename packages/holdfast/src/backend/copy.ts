@@ -7,7 +7,7 @@
  * new one starts. Waiters aren't copied.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { REVISIONS_PER_MS } from '../model/new-epoch.ts';
+import { TOKENS_PER_MS } from '../model/new-epoch.ts';
 import { SIGNER_KEY } from '../model/signer-key.ts';
 import {
   type Backend,
@@ -53,7 +53,7 @@ const TTL_MS_MIN = 5_000;
  * Added to the token that we suggest advancing to. A directory advances its tokens to match the
  * clock every time it's opened, so this margin gives the user an hour to retry.
  */
-const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
+const ADVICE_MARGIN = 3_600_000 * TOKENS_PER_MS;
 
 /**
  * Copies `from` into `to`. Throws `conflict` if the source changes during the copy. After any

@@ -1,17 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { measureCpuMs } from '#support/cpu-time.ts';
 import {
   type Bytes,
-  binaryString,
   compareBytes,
   concatBytes,
-  decodeBase64,
   equalBytes,
-  getInt64,
   getUint32,
   getUint48,
-  putInt64,
   putUint32,
   putUint48,
   utf8,
@@ -40,18 +35,6 @@ describe('byte strings', () => {
     );
   });
 
-  test('become strings of the same order and come back unchanged', () => {
-    fc.assert(
-      fc.property(bytes(), bytes(), (a, b) => {
-        expect(new Uint8Array(Buffer.from(binaryString(a), 'latin1'))).toEqual(a);
-        const [x, y] = [binaryString(a), binaryString(b)];
-        expect(x < y ? -1 : x > y ? 1 : 0).toBe(Math.sign(compareBytes(a, b)));
-      }),
-    );
-    const long = new Uint8Array(200_000).fill(0xff);
-    expect(equalBytes(Buffer.from(binaryString(long), 'latin1'), long)).toBe(true);
-  });
-
   test('join in order', () => {
     expect(concatBytes(utf8('a'), utf8(''), utf8('bc'))).toEqual(utf8('abc'));
   });
@@ -64,14 +47,11 @@ describe('numbers of fixed width', () => {
       fc.property(
         fc.integer({ min: 0, max: 2 ** 48 - 1 }),
         fc.integer({ min: 0, max: 2 ** 32 - 1 }),
-        fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
-        (u48, u32, i64) => {
+        (u48, u32) => {
           putUint48(target, 1, u48);
           expect(getUint48(target, 1)).toBe(u48);
           putUint32(target, 3, u32);
           expect(getUint32(target, 3)).toBe(u32);
-          putInt64(target, 5, i64);
-          expect(getInt64(target, 5)).toBe(i64);
         },
       ),
     );
@@ -109,32 +89,5 @@ describe('CRC-32C', () => {
         expect(crc32c(flipped)).not.toBe(crc32c(whole));
       }),
     );
-  });
-});
-
-describe('decodeBase64', () => {
-  test('accepts and decodes what `atob` does, in both alphabets', () => {
-    const expected = (value: string): string | undefined => {
-      try {
-        return atob(value.replaceAll('-', '+').replaceAll('_', '/'));
-      } catch {
-        return undefined;
-      }
-    };
-    const texts = fc.string({ unit: fc.constantFrom(...'AQgz09+/-_==.é'), maxLength: 9 });
-    const agrees = (value: string): void => {
-      const bytes = decodeBase64(value);
-      expect(bytes && binaryString(bytes)).toBe(expected(value));
-    };
-    fc.assert(fc.property(texts, agrees), { numRuns: 5_000 });
-  });
-
-  test('decodes base64url as fast as base64', () => {
-    const msOf = (pair: string): number => {
-      const value = pair.repeat(2_000_000);
-      return measureCpuMs(() => decodeBase64(value));
-    };
-    const usualMs = msOf('+/');
-    expect(msOf('-_')).toBeLessThan(3 * usualMs + 20);
   });
 });

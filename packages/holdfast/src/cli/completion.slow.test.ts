@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import { connect, type LockClient } from '../client/client.ts';
 
 // Processes start slowly on a busy machine.

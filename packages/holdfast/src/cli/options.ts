@@ -2,7 +2,6 @@
 
 import { InvalidArgumentError } from 'commander';
 import { parseDuration } from '../model/duration.ts';
-import { invalidArgument } from '../model/errors.ts';
 
 export const URL_OPTION = [
   '--url <url>',
@@ -50,26 +49,4 @@ export function oneOf<const T extends string>(allowed: readonly T[]): (text: str
 /** Collects the values of a repeatable option. */
 export function repeated(text: string, previous: string[] = []): string[] {
   return [...previous, text];
-}
-
-/** Converts an option name to its flag, such as `clientCa` to `--client-ca`. */
-function flagOf(name: string): string {
-  return `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
-}
-
-/**
- * Rejects options that have no effect on their own. `needs` maps each option to the option that it
- * requires.
- */
-export function checkOptionDependencies<V extends object>(
-  values: V,
-  needs: { readonly [Name in keyof V]?: keyof V & string },
-): void {
-  const isGiven = (name: string): boolean => (values[name as keyof V] ?? false) !== false;
-  for (const [name, other] of Object.entries(needs) as [string, string][]) {
-    if (!isGiven(name) || isGiven(other)) continue;
-    throw invalidArgument(
-      `${flagOf(name)} has no effect without ${flagOf(other)}. Pass both or neither.`,
-    );
-  }
 }

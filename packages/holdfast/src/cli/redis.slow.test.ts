@@ -1,10 +1,10 @@
 /** Runs the commands against a real Redis server with `CONFIG` disabled, as on managed services. */
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { holdfast, waitForOutput } from '#support/cli.ts';
 import { failed, type Output, printed, runCommand } from '#support/commands.ts';
 import { temporaryDirectory } from '#support/directory.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { holdfast, waitForOutput } from '#support/servers/holdfast.ts';
 import { type Redis, startRedis, startReplica } from '#support/servers/redis.ts';
 import { connect } from '../client/client.ts';
 import { CONSOLE_HEADER } from '../operator/console/protocol.ts';

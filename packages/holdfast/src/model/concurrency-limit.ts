@@ -11,14 +11,13 @@ function cancelledBy(signal: AbortSignal): OnCancel {
 }
 
 export class ConcurrencyLimit {
-  /** The number of slots. A change takes effect on the next call to `enter` or `leave`. */
-  max: number;
+  readonly #max: number;
   #running = 0;
   /** The functions that start the waiting tasks, by queue name. The first queue is served next. */
   readonly #queues = new Map<string, LinkedList<() => void>>();
 
   constructor(max: number) {
-    this.max = max;
+    this.#max = max;
   }
 
   get isIdle(): boolean {
@@ -46,14 +45,14 @@ export class ConcurrencyLimit {
    * resolves once you have one.
    */
   enter(onCancel?: OnCancel, queue = ''): Promise<void> | undefined {
-    if (this.#running >= this.max) return this.#wait(onCancel, queue);
+    if (this.#running >= this.#max) return this.#wait(onCancel, queue);
     this.#running++;
     return undefined;
   }
 
   leave(): void {
     this.#running--;
-    while (this.#running < this.max && this.#queues.size > 0) this.#startNext();
+    while (this.#running < this.#max && this.#queues.size > 0) this.#startNext();
   }
 
   #startNext(): void {

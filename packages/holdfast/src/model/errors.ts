@@ -106,11 +106,6 @@ export interface ErrorDetails {
    */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
-  /**
-   * For `internal`, true if the error stopped the embedded store, which must be reopened.
-   * @internal
-   */
-  readonly isStopped?: boolean;
   /** For `store-in-use`, the process that has the store open. */
   readonly owner?: string;
 }

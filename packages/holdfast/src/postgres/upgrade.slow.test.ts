@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { COMPATIBLE } from '#support/later-release.ts';
 import {
   hasPostgres,
@@ -11,7 +12,6 @@ import {
   startClient,
   usePostgres,
 } from '#support/postgres-backend.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import { eventually, within } from '#support/waiting.ts';
 import { locate } from '../../../../scripts/packages.mjs';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';

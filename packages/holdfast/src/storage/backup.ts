@@ -11,6 +11,7 @@
 import {
   type Bytes,
   concatBytes,
+  EMPTY,
   getUint32,
   getUint48,
   putUint32,
@@ -60,16 +61,12 @@ export function* encodeBackup(entries: Iterable<BackupEntry>): Generator<Bytes> 
   yield* cut(concatBytes(...waiting, encodeTail(count, crc)));
 }
 
-/** Yields the entries with `start <= key < end`. The table must not change during iteration. */
-export function* readEntries(
-  table: TableReader,
-  start: Bytes,
-  end?: Bytes,
-): Generator<BackupEntry> {
-  for (let from = start; ; ) {
+/** Yields every entry in key order. The table must not change during iteration. */
+export function* readEntries(table: TableReader): Generator<BackupEntry> {
+  for (let from = EMPTY; ; ) {
     const page: BackupEntry[] = [];
     let bytes = 0;
-    table.scan(from, end, (key, value) => {
+    table.scan(from, undefined, (key, value) => {
       page.push({ key, value });
       bytes += key.length + value.length;
       return bytes < CHUNK_BYTES;

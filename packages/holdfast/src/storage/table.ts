@@ -14,8 +14,7 @@ export interface ScanOptions {
 export interface TableReader {
   /**
    * Returns a copy of the value, or with `borrow`, a view that's only valid until the table
-   * changes. Borrow unless you need to keep the value, because one request can read a 1 MB value
-   * thousands of times.
+   * changes.
    */
   get(key: Bytes, borrow?: boolean): Bytes | undefined;
   /**

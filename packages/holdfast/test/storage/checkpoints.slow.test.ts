@@ -31,7 +31,7 @@ const LARGE = 'x'.repeat(1_000_000);
 async function openFiles(options: { quotaBytes: number; checkpointEveryBytes: number }) {
   const { store } = await openStore(directory, {
     ...options,
-    requestBytesMax: 2 ** 17,
+    usualRequestBytes: 2 ** 17,
     tokens: STORED_TOKENS,
   });
   onTestFinished(() => store.close());

@@ -118,7 +118,7 @@ test('a paused owner that resumes cannot lower the progress file', () => {
   expect(readProgressFile(directory)).toEqual({
     term: 2,
     sequence: 9,
-    revision: 0,
+    lastToken: 0,
   });
 });
 
@@ -188,14 +188,17 @@ test('rejects a journal that continues from a later owner', async () => {
 });
 
 test('an exception in the middle of a commit leaves none of its changes on disk', async () => {
-  const options = { quotaBytes: 2 ** 24, requestBytesMax: 2 ** 15, tokens: STORED_TOKENS };
+  const options = { quotaBytes: 2 ** 24, usualRequestBytes: 2 ** 15, tokens: STORED_TOKENS };
   const { store } = await openStore(directory, options);
   await store.commit((table) => table.put(utf8('whole'), utf8('v')));
   const half = store.commit((table) => {
     table.put(utf8('half'), utf8('v'));
     throw new Error('a bug');
   });
-  await expect(half).rejects.toMatchObject({ code: 'internal', details: { isStopped: true } });
+  await expect(half).rejects.toMatchObject({
+    code: 'internal',
+    message: expect.stringContaining('stopped the store'),
+  });
   await store.close();
   const { table } = await loadStore(directory);
   expect([table.get(utf8('whole')), table.get(utf8('half'))]).toEqual([utf8('v'), undefined]);

@@ -55,9 +55,9 @@ describe('a restore', () => {
     { backup: 1, recorded: AHEAD, above: 1 },
     { backup: 1, recorded: 1, above: AHEAD },
   ])('starts above the highest token of %o', async ({ backup, recorded, above }) => {
-    raiseProgressFile(directory, 1, { revision: recorded });
-    const { revision } = await restore(backupAt(backup), directory, { above });
-    expect(revision).toBeGreaterThan(AHEAD);
+    raiseProgressFile(directory, 1, { lastToken: recorded });
+    const { lastToken } = await restore(backupAt(backup), directory, { above });
+    expect(lastToken).toBeGreaterThan(AHEAD);
     expect(await nextToken(directory)).toBeGreaterThan(AHEAD);
   });
 
@@ -72,7 +72,7 @@ describe('a restore', () => {
     expect(readFileSync(join(directory, PROGRESS_FILE), 'utf8')).toBe('damaged');
     expect(checkpointsIn(directory)).toEqual(checkpoints);
     await restore(backupAt(1), directory, { above: AHEAD });
-    expect(readProgressFile(directory)?.revision).toBeGreaterThan(AHEAD);
+    expect(readProgressFile(directory)?.lastToken).toBeGreaterThan(AHEAD);
   });
 
   test('changes nothing if it would use up the tokens, or if the backup has no store', async () => {
@@ -101,7 +101,7 @@ describe('a restore', () => {
     const first = await restore(backupAt(AHEAD), join(directory, 'first'), { clock });
     clock.advance(1_000);
     const second = await restore(backupAt(AHEAD), join(directory, 'second'), { clock });
-    expect(second.revision - first.revision).toBe(100_000);
+    expect(second.lastToken - first.lastToken).toBe(100_000);
   });
 
   test('starts above the tokens of an owner whose clock was ahead', async () => {

@@ -45,7 +45,7 @@ test('a failed sync between two segments stops the store without losing acknowle
 test('every commit after a failed sync is rejected with the same advice', async () => {
   const { store } = await openStore(temporaryDirectory(), {
     quotaBytes: 2 ** 24,
-    requestBytesMax: 2 ** 15,
+    usualRequestBytes: 2 ** 15,
     tokens: STORED_TOKENS,
     syncThread: 'main',
   });

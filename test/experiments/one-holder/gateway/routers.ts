@@ -4,7 +4,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { MAIN } from '#support/servers/holdfast.ts';
+import { MAIN } from '#support/cli.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { locate } from '../../../../scripts/packages.mjs';
 import { type HostCluster, runOn } from '../../support/hosts.ts';

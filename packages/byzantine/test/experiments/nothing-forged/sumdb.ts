@@ -10,13 +10,13 @@ import { execFileSync } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { generateEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
+import { toBase64 } from '../../../src/base64.ts';
 import { parseCheckpoint, parseHashes, writeCheckpointText } from '../../../src/checkpoint.ts';
 import {
   LOG_KEY,
   parseVerifierKey,
   signerKey,
   signNote,
-  toBase64,
   verifyNote,
   WITNESS_KEY,
 } from '../../../src/note.ts';

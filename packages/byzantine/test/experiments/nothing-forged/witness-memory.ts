@@ -15,7 +15,7 @@ import type { Experiment } from '../../../../../scripts/experiment.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { publicEd25519 } from '../../../../holdfast/src/base/node/ed25519.ts';
 import { connect } from '../../../../holdfast/src/client/client.ts';
-import { revisionByClock } from '../../../../holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../../../holdfast/src/model/new-epoch.ts';
 import { writeRelease, writeRequest } from '../../../src/admission/messages.ts';
 
 const NAMES_PER_STEP = 50;
@@ -56,7 +56,7 @@ async function churn(names: number, stepMs: number) {
   const grant = { group: 'all', holder, key: publicEd25519(publicKey) };
   /** Every tenth name is released, and the others expire. */
   const use = async (number: number): Promise<void> => {
-    const times = { token: revisionByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
+    const times = { token: tokenByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
     const request = writeRequest(
       { claims: { lock: `orders/${number}`, ...grant, ...times }, certificate: '' },
       secret,

@@ -1,7 +1,4 @@
-/**
- * Wraps the key-value store for the adapter, and maps the backend contract's epochs to epoch
- * numbers.
- */
+/** Wraps the etcd client, and aborts pending work when a new epoch starts. */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { backendClosed, isTransient } from 'holdfast/backend';
@@ -105,7 +102,7 @@ export class Store {
   }
 }
 
-/** Uses a transaction, because on etcd only that also reads the present epoch number. */
+/** Reads several ranges at one revision. */
 export async function read(txn: Txn, ...ranges: readonly RangeRequest[]): Promise<Found> {
   const { header, results } = await txn({
     success: ranges.map((range) => ({ type: 'range', ...range })),

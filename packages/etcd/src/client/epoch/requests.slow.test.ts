@@ -182,12 +182,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('a watch that has seen lost revisions accepts an epoch number that another call adopts meanwhile', async () => {
     const { port } = await server();
-    using readEnd = vi.spyOn(EpochRequests.prototype, 'readEnd');
+    using readLatestHeader = vi.spyOn(EpochRequests.prototype, 'readLatestHeader');
     const kv = await kvAt(port);
-    const requests = readEnd.mock.contexts[0] as EpochRequests;
+    const requests = readLatestHeader.mock.contexts[0] as EpochRequests;
     await (await kvAt(port)).raiseEpoch(1);
     // As `Watches` does when it resumes.
-    await Promise.all([requests.readEnd(), requests.readEnd(1_000)]);
+    await Promise.all([requests.readLatestHeader(), requests.readLatestHeader(1_000)]);
     expect((await kv.txn({})).header.epochNumber).toBe(1);
   });
 

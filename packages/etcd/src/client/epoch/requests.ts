@@ -4,7 +4,7 @@
  */
 
 import { type Clock, HoldfastError, type Token } from 'holdfast';
-import { checkRaise, revisionByClock, utf8 } from 'holdfast/internal';
+import { checkAdvance, tokenByClock, utf8 } from 'holdfast/internal';
 import type { RaiseOptions } from '../../kv/contract.ts';
 import { EPOCH_KEY } from '../../kv/own-keys.ts';
 import { tokenAt } from '../../kv/token.ts';
@@ -17,6 +17,7 @@ import { decodeEpoch, type Epoch, type StoredEpoch } from './epoch.ts';
 
 /** How many times to attempt a request while other clients keep raising the epoch number. */
 const ATTEMPTS = 8;
+const EPOCH_NUMBER_MAX = 2 ** 15 - 1;
 
 interface Found {
   readonly header: ResponseHeader | undefined;
@@ -45,7 +46,7 @@ export class EpochRequests {
    * Reads the newest revision and the current epoch number. Fails with `epoch-regressed` if the revision is below `seen`, until
    * the epoch number is raised.
    */
-  async readEnd(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
+  async readLatestHeader(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
     const epoch = this.#epoch;
     const known = epoch.begin();
     const start = { ...known, seen: Math.max(seen, known.seen) };
@@ -73,20 +74,24 @@ export class EpochRequests {
     if (this.#isChecking) return;
     this.#isChecking = true;
     this.#channel.failOver();
-    this.readEnd()
+    this.readLatestHeader()
       .catch(() => {})
       .finally(() => {
         this.#isChecking = false;
       });
   }
 
-  /** Raises the epoch number to at least `epochNumber`, and tokens to `above`; both also above an epoch that was replaced. */
+  /**
+   * Raises the epoch number and the tokens to at least these values. After a restore, they also
+   * exceed everything that this client has seen.
+   */
   async raise(epochNumber: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
-    checkRaise(epochNumber, above);
+    checkEpochNumber(epochNumber);
+    checkAdvance(above);
     // Notices a restore that no earlier call has noticed.
-    await this.readEnd().catch(() => {});
+    await this.readLatestHeader().catch(() => {});
     const wanted = Math.max(epochNumber, this.#epoch.numberWanted);
-    checkRaise(wanted);
+    checkEpochNumber(wanted);
     const known = Math.max(above, this.#epoch.regressed ? this.#epoch.highestToken : 0);
     return this.#raiseKey(wanted, known, signal);
   }
@@ -136,7 +141,7 @@ export class EpochRequests {
         return this.#raised(found.header, found.stored);
       // The offset changes only with the epoch number, so that all tokens of a session have the same one.
       const epochNumber = Math.max(wanted, stored.epochNumber + 1);
-      const next = Math.max(newest, above, revisionByClock(this.#clock.wall()));
+      const next = Math.max(newest, above, tokenByClock(this.#clock.wall()));
       const value = utf8(`${epochNumber} ${stored.tokenOffset + next - newest}`);
       const modRevision = found.stored?.modRevision ?? 0;
       const request = toTxnMessage({
@@ -172,4 +177,12 @@ export class EpochRequests {
     this.#epoch.adoptEpoch(kv);
     if (this.#epoch.epochNumber > epochNumber) this.#onReplaced();
   }
+}
+
+function checkEpochNumber(epochNumber: number): void {
+  if (Number.isInteger(epochNumber) && epochNumber >= 0 && epochNumber <= EPOCH_NUMBER_MAX) return;
+  throw new HoldfastError(
+    'invalid-argument',
+    `The epoch number must be an integer from 0 to ${EPOCH_NUMBER_MAX}, but got ${epochNumber}.`,
+  );
 }

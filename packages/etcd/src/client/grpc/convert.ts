@@ -1,6 +1,5 @@
 /** Converts between etcd's messages and the types in `kv/`. Most field names already match. */
 import { HoldfastError } from 'holdfast';
-import { REVISION_MAX } from 'holdfast/internal';
 import type {
   Compare,
   Operation,
@@ -16,6 +15,9 @@ import type {
   WatchMessage,
   WatchResponse,
 } from './messages.ts';
+
+/** Revisions become fencing tokens, which have 48 bits. */
+const REVISION_MAX = 2 ** 48 - 1;
 
 // The values of etcd's enums.
 const COMPARE_RESULT = { '=': 0, '>': 1, '<': 2 };

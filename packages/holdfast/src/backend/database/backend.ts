@@ -4,7 +4,7 @@
  */
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-epoch.ts';
+import { checkAdvance } from '../../model/new-epoch.ts';
 import type {
   Backend,
   BackendLocation,
@@ -115,7 +115,7 @@ export class DatabaseBackend implements Backend {
   }
 
   async beginEpoch(request: EpochRequest, signal?: AbortSignal): Promise<Status> {
-    checkRaise(0, request.above);
+    checkAdvance(request.above);
     const { response } = await this.#call('epoch', request, signal);
     this.#database.subscriptions.markAllStale();
     return response;

@@ -6,7 +6,7 @@ import { linkAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { backgroundClock } from '../../base/node/system.ts';
 import { backendClosed, HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-epoch.ts';
+import { checkAdvance } from '../../model/new-epoch.ts';
 import { backupTooSlow, encodeBackup } from '../../storage/backup.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
 import { openStore } from '../../storage/file/open-store.ts';
@@ -48,7 +48,7 @@ export async function becomeOwner(
 ): Promise<Membership> {
   const { store: files, socket } = await openStore(path, {
     ...settings,
-    requestBytesMax: USUAL_REQUEST_BYTES,
+    usualRequestBytes: USUAL_REQUEST_BYTES,
     tokens: STORED_TOKENS,
     unresponsiveSocket,
   });
@@ -68,14 +68,14 @@ async function start(
   files: FileStore,
   settings: DirectorySettings,
 ): Promise<Membership> {
-  const knownToken = readProgressFile(path)?.revision ?? 0;
+  const knownToken = readProgressFile(path)?.lastToken ?? 0;
   const { store, saved } = await files.commit((table) => {
     const store = new DurableStore(files, table, settings);
     return { store, saved: store.begin(knownToken) };
   });
   // Record the token right away, in case this process is killed. If the clock was running ahead, a
   // later restore needs to know how high the tokens got.
-  files.record({ revision: saved.counters.lastToken });
+  files.record({ lastToken: saved.counters.lastToken });
   const backend = new OwnerBackend({ files, store, saved }, settings);
   const { signal: lost, controller } = linkAbort(store.failed);
   // Remove expired sessions now, so the first caller doesn't find their locks still taken.
@@ -145,11 +145,11 @@ class OwnerBackend extends LocalBackend {
   }
 
   override async beginEpoch(request: EpochRequest): Promise<Status> {
-    checkRaise(0, request.above);
+    checkAdvance(request.above);
     const status = await super.beginEpoch(request);
     try {
       // A later restore needs to know how high the tokens got.
-      this.#files.record({ revision: status.lastToken });
+      this.#files.record({ lastToken: status.lastToken });
     } catch (error) {
       throw storageFailed(error);
     }

@@ -9,7 +9,7 @@
  *   R <key>                       a record
  *   S <session>                   a session, with the results of its last batch
  */
-import { type Bytes, concatBytes, EMPTY, equalBytes, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, concatBytes, equalBytes, text, utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
 import { SIGNER_KEY } from '../../model/signer-key.ts';
 import { type BackupEntry, readEntries } from '../../storage/backup.ts';
@@ -32,7 +32,7 @@ export function readCounters(table: TableReader): Counters | undefined {
 /** Yields every row except the private key of a witness or a certified log. */
 export function* readBackupRows(table: TableReader): Generator<BackupEntry> {
   const secret = utf8(`R${SIGNER_KEY}`);
-  for (const entry of readEntries(table, EMPTY)) if (!equalBytes(entry.key, secret)) yield entry;
+  for (const entry of readEntries(table)) if (!equalBytes(entry.key, secret)) yield entry;
 }
 
 export class Rows implements Tables {

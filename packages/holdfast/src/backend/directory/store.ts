@@ -10,7 +10,7 @@
  * running while the directory has no owner.
  */
 import { toHex } from '../../base/bytes.ts';
-import { revisionByClock } from '../../model/new-epoch.ts';
+import { tokenByClock } from '../../model/new-epoch.ts';
 import type { FileStore } from '../../storage/file/store.ts';
 import type { Table } from '../../storage/table.ts';
 import type { Operation, SessionId } from '../contract.ts';
@@ -67,7 +67,7 @@ export class DurableStore extends Rows implements LocalStore {
       lastSession: 0,
     };
     // Skip ahead in case this store replaces a lost one, or its disk was rolled back to a snapshot.
-    const floor = Math.max(knownToken, revisionByClock(clock.wall()));
+    const floor = Math.max(knownToken, tokenByClock(clock.wall()));
     counters.lastToken = Math.max(counters.lastToken, floor);
     counters.lastSession = Math.max(counters.lastSession, floor);
     this.saveStoreId(storeId);
@@ -172,7 +172,7 @@ export class DurableStore extends Rows implements LocalStore {
       if (step.bytes > bytesMax || files.isBatchFull) return void this.#commitWaiting();
       this.#waiting.delete(step);
       taken.push(step);
-      this.isFull = files.isDiskReserveLow || files.isDiskFull || this.#isOverQuota;
+      this.isFull = files.isDiskFull || this.#isOverQuota;
       step.run();
     }
   }

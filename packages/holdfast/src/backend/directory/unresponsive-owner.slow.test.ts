@@ -218,9 +218,9 @@ describe('an owner that was stopped', () => {
       const outcomes = JSON.parse(await owner.ask('outcomes')) as [string, string][];
       const there = await versions(guest);
       for (const [name, outcome] of outcomes) {
-        const [what, revision] = outcome.split(' ');
+        const [what, version] = outcome.split(' ');
         if (what === 'acknowledged')
-          expect([name, there.get(name)]).toEqual([name, Number(revision)]);
+          expect([name, there.get(name)]).toEqual([name, Number(version)]);
         else if (what === 'rejected') expect([name, there.get(name)]).toEqual([name, undefined]);
       }
       expect(outcomes.some(([, outcome]) => outcome.startsWith('acknowledged'))).toBe(true);

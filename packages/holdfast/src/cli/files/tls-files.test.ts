@@ -4,19 +4,14 @@ import { expect, test } from 'vitest';
 import { type CertificateFiles, tlsFrom } from './tls-files.ts';
 
 test.each<[CertificateFiles, string]>([
-  [{ key: 'server.key' }, '--key has no effect without --cert'],
-  [{ clientCa: 'ca.pem' }, '--client-ca has no effect without --cert'],
-  // As from a shell variable that is not set.
+  [{ key: 'witness.key' }, 'pass both --cert and --key'],
+  [{ cert: 'witness.pem' }, 'pass both --cert and --key'],
+  // This is what an unset shell variable looks like.
   [{ cert: '', key: '' }, "Couldn't read"],
-])('%j is refused', (files, words) => {
-  expect(() => tlsFrom(files)).toThrow(words);
+])('rejects %j', (files, message) => {
+  expect(() => tlsFrom(files)).toThrow(message);
 });
 
-test('an empty file of authorities is refused', () => {
-  const files = { cert: '/dev/null', key: '/dev/null', clientCa: '/dev/null' };
-  expect(() => tlsFrom(files)).toThrow('contains no certificate');
-});
-
-test("omitted options don't require other options", () => {
-  expect(tlsFrom({ clientCa: undefined, cert: undefined })).toBeUndefined();
+test('leaves TLS off if both options are omitted', () => {
+  expect(tlsFrom({})).toBeUndefined();
 });

@@ -2,8 +2,8 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { runOnce } from '#support/schedules.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import type { ScheduledRun } from '../../client/schedule/scheduled-run.ts';
 import { runScheduledCommand } from './scheduled-command.ts';

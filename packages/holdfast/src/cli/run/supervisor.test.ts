@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { expect, onTestFinished, test } from 'vitest';
-import { MAIN } from '#support/servers/holdfast.ts';
+import { MAIN } from '#support/cli.ts';
 import type { Order } from './supervisor.ts';
 
 test('a renewal after SIGTERM does not cancel the SIGKILL of a command that goes on', async () => {

@@ -23,7 +23,7 @@ holdfast store advance.`)
   .argument('<file>')
   .argument('<directory>')
   .option(...ABOVE_OPTION)
-  .option('--json', 'Output JSON, such as {"records":40,"revision":22020974584102}')
+  .option('--json', 'Output JSON, such as {"records":40,"lastToken":22020974584102}')
   .handle(async ({ file, directory, above, ...values }) => {
     const path = pathOf(directory);
     const backup = await open(file).catch((cause: Error) => {
@@ -32,8 +32,8 @@ holdfast store advance.`)
       });
     });
     const done = await restore(backup.createReadStream(), path, { above });
-    const { records, revision } = done;
-    const text = `${directory}: ${records.toLocaleString('en-US')} records, revision ${revision}`;
-    printResult(values.json, text, { records, revision });
+    const { records, lastToken } = done;
+    const text = `${directory}: ${records.toLocaleString('en-US')} records, last token ${lastToken}`;
+    printResult(values.json, text, { records, lastToken });
     return 0;
   });

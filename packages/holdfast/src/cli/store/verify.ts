@@ -13,7 +13,7 @@ export const command = new Command('verify')
 
 The directory must not be in use by another process. Exits with 0 if all records are intact, and otherwise reports what's damaged. The store isn't modified.`)
   .argument('<directory>')
-  .option('--json', 'Output JSON, such as {"revision":33,"records":40,…}')
+  .option('--json', 'Output JSON, such as {"lastToken":33,"records":40,…}')
   .handle(async ({ directory: place, ...values }) => {
     if (statSync(place, { throwIfNoEntry: false })?.isFile()) {
       const text = `${place} is a file, but this command expects a store's directory. To check a backup, restore it. To check a proof, use holdfast witness verify.`;

@@ -3,11 +3,11 @@
 import { execFileSync } from 'node:child_process';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { installSql } from '#support/guard-schema.ts';
 import { ORMS } from '#support/orms/clients.ts';
 import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import {
   PLANT_OPERATORS,
   type Postgres,

@@ -4,7 +4,7 @@
  */
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { revisionByClock } from '../../model/new-epoch.ts';
+import { tokenByClock } from '../../model/new-epoch.ts';
 import type { Token } from '../../model/token.ts';
 
 /**
@@ -47,7 +47,7 @@ export class Pruning {
     // every name.
     return {
       beforeMs: wallMs - this.#afterMs - this.intervalMs,
-      tokenMax: revisionByClock(wallMs),
+      tokenMax: tokenByClock(wallMs),
     };
   }
 

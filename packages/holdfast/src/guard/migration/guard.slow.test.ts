@@ -6,9 +6,9 @@ import { join } from 'node:path';
 import pg from 'pg';
 import postgres from 'postgres';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { MAIN } from '#support/cli.ts';
 import { Authority } from '#support/servers/certificate-authority.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { MAIN } from '#support/servers/holdfast.ts';
 import {
   type Postgres,
   postgresCommands,

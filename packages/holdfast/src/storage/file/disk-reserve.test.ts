@@ -25,7 +25,7 @@ it('the table does not take the last disk space before the next owner has its jo
     table: { usedBytes: 0, recordBytes: 0 } as OrderedTable,
     journal: journal as unknown as Journal,
     checkpoints: checkpoints as unknown as Checkpoints,
-    requestBytesMax: 1_000,
+    usualRequestBytes: 1_000,
   });
   await reserve.extend(undefined);
   expect(reserved).toEqual([]);

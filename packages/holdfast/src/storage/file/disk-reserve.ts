@@ -29,7 +29,7 @@ export interface DiskReserveOptions {
   readonly table: OrderedTable;
   readonly journal: Journal;
   readonly checkpoints: Checkpoints;
-  readonly requestBytesMax: number;
+  readonly usualRequestBytes: number;
 }
 
 export class DiskReserve {
@@ -44,13 +44,13 @@ export class DiskReserve {
 
   constructor(options: DiskReserveOptions) {
     this.#options = options;
-    this.#journalBytes = batchBytesMax(options.requestBytesMax);
-    this.#requestBytes = options.requestBytesMax;
+    this.#journalBytes = batchBytesMax(options.usualRequestBytes);
+    this.#requestBytes = options.usualRequestBytes;
   }
 
   /** Sets the size of the largest request in the next commit. */
   expect(requestBytes: number): void {
-    this.#requestBytes = Math.max(requestBytes, this.#options.requestBytesMax);
+    this.#requestBytes = Math.max(requestBytes, this.#options.usualRequestBytes);
   }
 
   get #batchBytesMax(): number {
@@ -138,6 +138,6 @@ function batchBytesMax(requestBytes: number): number {
 }
 
 /** Sizes the first journal segment to fit any batch while keeping lightly used stores small. */
-export function firstSegmentBytes(requestBytesMax: number): number {
-  return Math.ceil((1.3 * batchBytesMax(requestBytesMax)) / BATCH_BYTES) * BATCH_BYTES;
+export function firstSegmentBytes(usualRequestBytes: number): number {
+  return Math.ceil((1.3 * batchBytesMax(usualRequestBytes)) / BATCH_BYTES) * BATCH_BYTES;
 }

@@ -107,3 +107,14 @@ export function openingFailed(path: string, error: unknown): unknown {
   const text = `Can't open the store at ${path}: ${diskAdvice(error)}`;
   return new HoldfastError('storage-failed', text, { cause: error });
 }
+
+/** Passes a `HoldfastError` through, and reports any other exception as a bug. */
+export function storeStoppedError(error: unknown): HoldfastError {
+  if (HoldfastError.is(error)) return error;
+  return new HoldfastError(
+    'internal',
+    `An internal error stopped the store (${errorMessage(error)}). No acknowledged changes were lost. ` +
+      'If calls keep failing, reopen the store. Please report this bug.',
+    { cause: error },
+  );
+}

@@ -34,7 +34,7 @@ export interface OpenStoreOptions extends Omit<OwnershipOptions, 'role'>, StoreT
   readonly tokens: StoredTokens;
   readonly quotaBytes: number;
   /** The request size that the store always has room for. Pass larger sizes to `commit`. */
-  readonly requestBytesMax: number;
+  readonly usualRequestBytes: number;
   /** The clock for starting a copied directory's new epoch. Ownership uses the system clock. */
   readonly clock?: Clock | undefined;
 }
@@ -94,10 +94,10 @@ async function openOwned(
   // An empty store hasn't issued any tokens, so it doesn't need a new epoch.
   const isCopy = !isOriginal(directory) && options.tokens.readLast(loaded.table) !== undefined;
   if (isCopy) {
-    const known = readProgressFile(directory)?.revision ?? 0;
+    const known = readProgressFile(directory)?.lastToken ?? 0;
     const wallMs = (options.clock ?? systemClock).wall();
-    const revision = options.tokens.beginEpoch(loaded.table, known, wallMs);
-    raiseProgressFile(directory, ownership.term, { revision });
+    const lastToken = options.tokens.beginEpoch(loaded.table, known, wallMs);
+    raiseProgressFile(directory, ownership.term, { lastToken });
   }
   const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
   try {
@@ -141,7 +141,7 @@ async function load(
 async function openJournal(
   { path, directory, ownership, areFormerOwnersGone }: OwnedDirectory,
   { loaded, checkpoints, isCopy }: JournalContext,
-  { requestBytesMax, segmentBytes = firstSegmentBytes(requestBytesMax) }: OpenStoreOptions,
+  { usualRequestBytes, segmentBytes = firstSegmentBytes(usualRequestBytes) }: OpenStoreOptions,
 ): Promise<Journal> {
   const { position, table } = loaded;
   const salt = randomBytes(4).readUInt32BE();

@@ -21,7 +21,7 @@ test('an owner that is stopped while it creates the record does not erase that o
     expect(readProgressFile(directory)).toEqual({
       term: 2,
       sequence: 9,
-      revision: 0,
+      lastToken: 0,
     });
     expect(readdirSync(directory)).toEqual(['epoch']);
   } finally {

@@ -38,15 +38,15 @@ export interface ProgressRecord {
   /** The sequence number of an acknowledged batch. It lags by up to about a second. */
   readonly sequence: number;
   /**
-   * The highest revision, which lags like `sequence`. A restore normally derives its first revision
-   * from the clock, so it needs this in case revisions were ahead of the clock.
+   * The highest token, which lags like `sequence`. A restore normally derives its first token from
+   * the clock, so it needs this in case tokens were ahead of the clock.
    */
-  readonly revision: number;
+  readonly lastToken: number;
 }
 
-export const NO_RECORD: ProgressRecord = { term: 0, sequence: 0, revision: 0 };
+export const NO_RECORD: ProgressRecord = { term: 0, sequence: 0, lastToken: 0 };
 
-const LINE = /^(owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
+const LINE = /^(owner (\d{1,15}) batch (\d{1,15}) token (\d{1,15})) (\d+) *$/;
 
 export function readProgressFile(directory: string): ProgressRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
@@ -97,14 +97,14 @@ export function settleDirectoryId(directory: string): void {
 }
 
 function parseLine(line: string): ProgressRecord {
-  const [, text = '', term, sequence, revision, sum] = LINE.exec(line) ?? [];
+  const [, text = '', term, sequence, lastToken, sum] = LINE.exec(line) ?? [];
   if (text === '' || crc32c(utf8(text)) !== Number(sum)) {
     throw damagedFile(PROGRESS_FILE);
   }
   return {
     term: Number(term),
     sequence: Number(sequence),
-    revision: Number(revision),
+    lastToken: Number(lastToken),
   };
 }
 
@@ -112,12 +112,12 @@ function highest(a: ProgressRecord, b: Partial<ProgressRecord>): ProgressRecord 
   return {
     term: Math.max(a.term, b.term ?? 0),
     sequence: Math.max(a.sequence, b.sequence ?? 0),
-    revision: Math.max(a.revision, b.revision ?? 0),
+    lastToken: Math.max(a.lastToken, b.lastToken ?? 0),
   };
 }
 
-function formatLine({ term, sequence, revision }: ProgressRecord): string {
-  const text = `owner ${term} batch ${sequence} revision ${revision}`;
+function formatLine({ term, sequence, lastToken }: ProgressRecord): string {
+  const text = `owner ${term} batch ${sequence} token ${lastToken}`;
   return `${`${text} ${crc32c(utf8(text))}`.padEnd(LINE_LENGTH - 1)}\n`;
 }
 

@@ -2,12 +2,12 @@
  * Restores a store from a backup's table, replacing the old store with a single atomic rename.
  *
  * New tokens will be higher than every token in the backup, every token recorded in this directory,
- * the clock, and `above`. The new revision is recorded before the rename.
+ * the clock, and `above`. The new floor is recorded before the rename.
  */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkRaise } from '../../model/new-epoch.ts';
+import { checkAdvance } from '../../model/new-epoch.ts';
 import type { Token } from '../../model/token.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
@@ -31,12 +31,11 @@ export interface RestoreOptions {
    */
   readonly above?: Token;
   readonly clock?: Clock;
-  readonly allowFuse?: boolean;
 }
 
 export interface Restored {
   /** All new tokens are higher than this. */
-  readonly revision: number;
+  readonly lastToken: number;
   readonly records: number;
 }
 
@@ -44,24 +43,24 @@ export interface Restored {
 export async function restoreTable(
   table: OrderedTable,
   path: string,
-  { tokens, above = 0, allowFuse, clock = systemClock }: RestoreOptions,
+  { tokens, above = 0, clock = systemClock }: RestoreOptions,
 ): Promise<Restored> {
-  checkRaise(0, above);
+  checkAdvance(above);
   const records = table.recordCount;
-  const owned = await takeDirectory(path, { role: 'exclusive', allowFuse, isReplaced: true });
+  const owned = await takeDirectory(path, { role: 'exclusive', isReplaced: true });
   try {
     const { directory, ownership, areFormerOwnersGone } = owned;
     const known = knownProgress(directory, above);
-    const revision = tokens.beginEpoch(table, Math.max(known.revision, above), clock.wall());
+    const lastToken = tokens.beginEpoch(table, Math.max(known.lastToken, above), clock.wall());
     const { term } = ownership;
-    raiseProgressFile(directory, term, { revision });
+    raiseProgressFile(directory, term, { lastToken });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
     const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
     await checkpoints.write(table, start);
     await checkpoints.close();
     recordInode(directory);
     await removeSegmentsBefore(directory, start.segment);
-    return { revision, records };
+    return { lastToken, records };
   } finally {
     await owned.close();
   }

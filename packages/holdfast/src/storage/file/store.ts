@@ -10,13 +10,18 @@ import { fdatasync, fdatasyncSync } from 'node:fs';
 import type { Bytes } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { backendClosed, type HoldfastError, withOutcome } from '../../model/errors.ts';
-import { storeStoppedError } from '../stopped.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import type { Snapshot, Table } from '../table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
 import { DiskReserve } from './disk-reserve.ts';
-import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
+import {
+  fencedOut,
+  isNoSpace,
+  journalDeleted,
+  storageFailed,
+  storeStoppedError,
+} from './errors.ts';
 import { BATCH_BYTES, Batch, type PendingCommit } from './journal/batch.ts';
 import type { Position } from './journal/format.ts';
 import type { Journal } from './journal/journal.ts';
@@ -62,7 +67,7 @@ export interface FileStoreOptions extends OwnedDirectory {
   readonly journal: Journal;
   readonly checkpoints: Checkpoints;
   readonly quotaBytes: number;
-  readonly requestBytesMax: number;
+  readonly usualRequestBytes: number;
   /** Journal bytes that previous owners wrote since the last checkpoint. */
   readonly olderJournalBytes: number;
   readonly checkpointEveryBytes?: number | undefined;
@@ -134,14 +139,9 @@ export class FileStore {
     return (this.#open?.length ?? 0) >= BATCH_BYTES;
   }
 
-  /** Whether the disk is full and the store's reserved space is running low. */
-  get isDiskReserveLow(): boolean {
-    return this.#reserve.isLow;
-  }
-
-  /** Whether the disk is full and there's only enough reserved space for deletes. */
+  /** Whether the disk is full and the reserved space is low, so commits should only free space. */
   get isDiskFull(): boolean {
-    return this.#reserve.isExhausted;
+    return this.#reserve.isLow || this.#reserve.isExhausted;
   }
 
   /** The table's size in memory, including deleted records that a snapshot still pins. */
@@ -456,8 +456,8 @@ export class FileStore {
   #recordPosition({ sequence }: Position, options?: { readonly sync: boolean }): void {
     try {
       const { tokens, table } = this.#options;
-      const revision = tokens.readLast(table) ?? 0;
-      this.record({ sequence, revision }, options);
+      const lastToken = tokens.readLast(table) ?? 0;
+      this.record({ sequence, lastToken }, options);
     } catch {
       // The data is safe. This only weakens stale file detection until the next update.
     }

@@ -8,7 +8,7 @@ import { storeInUse } from './take-directory.ts';
 import type { StoredTokens } from './tokens.ts';
 
 export interface VerifiedStore {
-  readonly revision: number;
+  readonly lastToken: number;
   readonly records: number;
   readonly bytes: number;
   /** How many journal batches the next startup will replay. */
@@ -23,7 +23,7 @@ export async function verifyFiles(path: string, tokens: StoredTokens): Promise<V
     if (owner && (await probeSocket(path, owner.socket)) === 'alive') throw storeInUse(path, owner);
     const { table, batches } = await loadStore(path);
     return {
-      revision: tokens.readLast(table) ?? 0,
+      lastToken: tokens.readLast(table) ?? 0,
       records: table.recordCount,
       bytes: table.recordBytes,
       journalBatches: batches,

@@ -1,9 +1,14 @@
 import fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
-import { type Bytes, binaryString, text, utf8 } from '../../base/bytes.ts';
+import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { seededRandom } from '../../base/random.ts';
 import { OrderedTable } from './ordered-table.ts';
 import { RecordHeap } from './record-heap.ts';
+
+/** Returns one character per byte, so the strings sort in the same order as the bytes. */
+function binaryString(bytes: Bytes): string {
+  return Buffer.from(bytes).toString('latin1');
+}
 
 const fromBinaryString = (binary: string): Bytes => new Uint8Array(Buffer.from(binary, 'latin1'));
 

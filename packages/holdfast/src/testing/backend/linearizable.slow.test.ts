@@ -1,16 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import {
-  type RegisterInput,
-  type RegisterOutput,
-  registerModel,
-} from '../../../test/register-model.ts';
 import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
 
 type Input = { readonly kind: 'read' } | { readonly kind: 'write'; readonly value: number };
 type Output = { readonly value?: number };
 
-/** A register with a number, initially 0, without revisions. */
+/** A register with a number, initially 0. */
 const register: SequentialModel<number, Input, Output> = {
   initial: 0,
   step: (state, input, output) => {
@@ -107,8 +102,6 @@ describe('compared with a brute-force search', () => {
         if (expected) good++;
         else bad++;
         expect(verdict(...history)).toBe(expected);
-        const short = checkLinearizable(history, { ...register, replaces: true });
-        expect(short.linearizable).toBe(expected);
       }),
       { numRuns: 3_000, seed: 20_251_120 },
     );
@@ -126,95 +119,3 @@ function bruteForce(left: readonly Operation<Input, Output>[], state: number): b
     return !tooEarly && after !== undefined && bruteForce(rest, after);
   });
 }
-
-describe('keys with revisions', () => {
-  const at = (
-    input: RegisterInput,
-    output: RegisterOutput | undefined,
-    callMs: number,
-    returnMs: number,
-  ): Operation<RegisterInput, RegisterOutput> =>
-    output ? { input, output, callMs, returnMs } : { input, callMs, returnMs };
-  const check = (...history: Operation<RegisterInput, RegisterOutput>[]): boolean =>
-    checkLinearizable(history, registerModel).linearizable;
-
-  it('refuses revisions that contradict real time', () => {
-    const a = at({ kind: 'write', key: 'k', value: 'a' }, { revision: 5 }, 0, 1);
-    const b = at({ kind: 'write', key: 'k', value: 'b' }, { revision: 4 }, 2, 3);
-    expect(check(a, b)).toBe(false);
-    expect(check({ ...a, returnMs: 9 }, b)).toBe(true);
-  });
-
-  it('finds the position of a write whose answer was lost', () => {
-    const lost = at({ kind: 'write', key: 'k', value: 'x' }, undefined, 0, Infinity);
-    const seen = at({ kind: 'read', key: 'k' }, { revision: 9, value: 'x', modRevision: 7 }, 5, 6);
-    const again = at({ kind: 'read', key: 'k' }, { revision: 9, value: 'x', modRevision: 8 }, 7, 8);
-    expect(check(lost, seen)).toBe(true);
-    expect(check(lost, seen, again)).toBe(false);
-  });
-
-  it('accepts only one success of two conditional writes with the same expected revision', () => {
-    const cas = (value: string, succeeded: boolean, revision: number) =>
-      at({ kind: 'write-if', key: 'k', value, expected: 0 }, { revision, succeeded }, 0, 10);
-    expect(check(cas('a', true, 2), cas('b', false, 2))).toBe(true);
-    expect(check(cas('a', true, 2), cas('b', true, 3))).toBe(false);
-  });
-
-  it('accepts two lost calls in a row where the second depends on the first', () => {
-    const there = at({ kind: 'write', key: 'k', value: 'a' }, { revision: 2 }, 0, 1);
-    const gone = at({ kind: 'delete', key: 'k' }, undefined, 2, Infinity);
-    const input = { kind: 'write-if', key: 'k', value: 'b', expected: 0 } as const;
-    const made = at(input, undefined, 2, Infinity);
-    const seen = at({ kind: 'read', key: 'k' }, { revision: 4, value: 'b', modRevision: 4 }, 5, 6);
-    expect(check(there, gone, made, seen)).toBe(true);
-    expect(check(there, made, seen)).toBe(false);
-  });
-
-  it('checks each key separately', () => {
-    const history = ['a', 'b', 'c'].map((key, i) =>
-      at({ kind: 'write', key, value: 'x' }, { revision: 9 - i }, i * 2, i * 2 + 1),
-    );
-    expect(check(...history)).toBe(true);
-  });
-
-  it('checks thousands of concurrent operations quickly', () => {
-    const history: Operation<RegisterInput, RegisterOutput>[] = [];
-    for (let i = 0; i < 3_000; i++) {
-      const value = String(i);
-      const write = { kind: 'write', key: 'k', value } as const;
-      // One in fifty answers is lost. Half of these writes were not executed.
-      const isLost = i % 50 === 0;
-      const happened = !isLost || i % 100 === 0;
-      const answer = isLost ? undefined : { revision: i + 2 };
-      history.push(at(write, answer, i, isLost ? Infinity : i + 20));
-      if (!happened) continue;
-      const output = { revision: i + 2, value, modRevision: i + 2 };
-      history.push(at({ kind: 'read', key: 'k' }, output, i, i + 20));
-    }
-    expect(check(...history)).toBe(true);
-    const last = history.at(-1)!;
-    const stale = {
-      ...last,
-      callMs: 9_000,
-      returnMs: 9_001,
-      output: { revision: 9_000, value: '5', modRevision: 7 },
-    };
-    expect(check(...history, stale)).toBe(false);
-  });
-});
-
-it('calls the methods of a model on the model, so that it can be an instance of a class', () => {
-  class Register implements SequentialModel<number, Input, Output> {
-    readonly initial = 0;
-    readonly replaces = true;
-    readonly #inner = register;
-    step(state: number, input: Input, output: Output | undefined): number | undefined {
-      return this.#inner.step(state, input, output);
-    }
-    key(state: number): string {
-      return this.#inner.key(state);
-    }
-  }
-  const history = [write(1, 0, 1), write(2, 2, 3)];
-  expect(checkLinearizable(history, new Register())).toEqual(checkLinearizable(history, register));
-});

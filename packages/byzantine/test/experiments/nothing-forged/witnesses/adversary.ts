@@ -9,7 +9,6 @@ import {
   type WitnessProcess,
   type WitnessProcesses,
 } from '#support/servers/witnesses.ts';
-import { toBase64url } from '../../../../../holdfast/src/base/base64url.ts';
 import type { Bytes } from '../../../../../holdfast/src/base/bytes.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
 import type { Random } from '../../../../../holdfast/src/base/random.ts';
@@ -22,6 +21,7 @@ import {
   writeCertificate,
 } from '../../../../src/admission/certificates.ts';
 import { parseClaims, writeClaims } from '../../../../src/admission/messages.ts';
+import { toBase64url } from '../../../../src/base64.ts';
 import type { WitnessGroup } from '../../../../src/group.ts';
 import { requiredSigners } from '../../../../src/policy.ts';
 import { combineShares, signShare } from '../../../../src/threshold/threshold.ts';

@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { draftLease } from '#support/servers/witnesses.ts';
 import { openBackend } from '../../../../../holdfast/src/backend/open.ts';
 import { systemClock } from '../../../../../holdfast/src/base/node/system.ts';
-import { revisionByClock } from '../../../../../holdfast/src/model/new-epoch.ts';
+import { tokenByClock } from '../../../../../holdfast/src/model/new-epoch.ts';
 import { writeRelease } from '../../../../src/admission/messages.ts';
 import { imitateGrant, type Scene } from './scene.ts';
 
@@ -87,7 +87,7 @@ export async function blockLock({ adversary, lock, group }: Scene): Promise<numb
   const last = Number.MAX_SAFE_INTEGER;
   for (const wrong of [
     { token: last },
-    { token: revisionByClock(laterMs) },
+    { token: tokenByClock(laterMs) },
     { expiresAtMs: last },
     { expiresAtMs: laterMs },
     { group: 'other' },

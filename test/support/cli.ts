@@ -2,35 +2,28 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { bundled } from '../../../scripts/bundled.ts';
+import { bundled } from '../../scripts/bundled.ts';
 
-const ROOT = new URL('../../..', import.meta.url).pathname;
+const ROOT = new URL('../..', import.meta.url).pathname;
 /** The program, bundled as in the package. */
 export const MAIN: string = bundled('packages/holdfast/src/cli/main.ts');
 
 export interface Run {
   readonly child: ChildProcess;
-  /** Its standard error so far, unless that is redirected. */
+  /** Its standard error so far. */
   stderr(): string;
   /** Resolves with its exit code, or null after a signal. */
   readonly ended: Promise<number | null>;
 }
 
-/**
- * Runs a `holdfast` command. `log` is a file descriptor for its standard error, or a pipe to this
- * process.
- */
-export function holdfast(
-  args: readonly string[],
-  log: number | 'pipe' = 'pipe',
-  nodeArgs: readonly string[] = [],
-): Run {
-  const child = spawn(process.execPath, [...nodeArgs, MAIN, ...args], {
+/** Runs a `holdfast` command. */
+export function holdfast(args: readonly string[]): Run {
+  const child = spawn(process.execPath, [MAIN, ...args], {
     cwd: ROOT,
-    stdio: ['ignore', 'ignore', log],
+    stdio: ['ignore', 'ignore', 'pipe'],
   });
   let errors = '';
-  child.stderr?.on('data', (chunk: Buffer) => {
+  child.stderr.on('data', (chunk: Buffer) => {
     errors += chunk.toString();
   });
   const ended = once(child, 'close').then(([code]) => code as number | null);
