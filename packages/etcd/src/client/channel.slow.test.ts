@@ -4,11 +4,12 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
-import { setTimeout } from 'node:timers/promises';
+import { setImmediate, setTimeout } from 'node:timers/promises';
 import type { EtcdOptions } from 'holdfast';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { freePort, installed } from '#support/servers/daemon.ts';
 import { etcdctl, etcdUrl, startEtcd, startEtcdCluster } from '#support/servers/etcd.ts';
+import { PASSWORD, requireLogins } from '#support/servers/etcd-users.ts';
 import { startProxy } from '#support/servers/proxy.ts';
 import { within } from '#support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
@@ -81,8 +82,6 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     const url = `etcd://root:secret@127.0.0.1:${etcd.port}`;
     const [watching, renewing] = [await opened(url), await opened(url)];
     const { id } = await renewing.grantLease({ ttlMs: 60_000 });
-    // The client only suspects a token that's at least a second old.
-    await setTimeout(1_000);
     // Turning authentication off and on invalidates all tokens.
     etcdctl(etcd, '--user', 'root:secret', 'auth', 'disable');
     etcdctl(etcd, 'auth', 'enable');
@@ -92,6 +91,53 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await expect.poll(() => renewing.keepAlive(id)).toMatchObject({ id });
     await putKey(renewing, 'seen');
     expect((await watch.next()).value.events).toHaveLength(1);
+  });
+
+  it('starts a watch on a stream whose token expired, after another call has logged in again', async () => {
+    await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
+    etcdctl(etcd, 'user', 'add', 'root:secret');
+    etcdctl(etcd, 'user', 'grant-role', 'root', 'root');
+    etcdctl(etcd, 'auth', 'enable');
+    const kv = await opened(`etcd://root:secret@127.0.0.1:${etcd.port}`);
+    const first = kv.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await first.next();
+    etcdctl(etcd, '--user', 'root:secret', 'auth', 'disable');
+    etcdctl(etcd, 'auth', 'enable');
+    await putKey(kv, 'logs in again');
+
+    const second = kv.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await second.next();
+    await putKey(kv, 'seen');
+    for (const watch of [first, second]) expect((await watch.next()).value.events).toHaveLength(1);
+  });
+
+  it("fails only the watch that the user isn't allowed to start", async () => {
+    await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
+    requireLogins(etcd, { app: ['shop/', '.holdfast/'] });
+    const kv = await opened(`etcd://app:${PASSWORD}@127.0.0.1:${etcd.port}`);
+    const allowed = kv.watch({ key: utf8('shop/a') }, NEVER)[Symbol.asyncIterator]();
+    await allowed.next();
+
+    const denied = kv.watch({ key: utf8('bank/a') }, NEVER)[Symbol.asyncIterator]();
+    await expect(denied.next()).rejects.toMatchObject({ code: 'permission-denied' });
+    await putKey(kv, 'shop/a');
+    expect((await allowed.next()).value.events).toHaveLength(1);
+  });
+
+  it('leaves a silent member even if every caller gives up before the attempt times out', async () => {
+    await using etcd = await startEtcd();
+    await using proxy = await startProxy(etcd.port);
+    const clock = new ManualClock();
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port},127.0.0.1:${etcd.port}`, { clock });
+    proxy.silence();
+    const read = (signal: AbortSignal): Promise<unknown> =>
+      kv.txn({ success: [{ type: 'range', key: utf8('x') }] }, { signal });
+
+    await expect(read(AbortSignal.timeout(50))).rejects.toThrow();
+    clock.advance(2_000);
+    await setImmediate();
+    // The clock has stopped again, so this read only succeeds if it starts on the other member.
+    await read(AbortSignal.timeout(5_000));
   });
 
   it('calls and watches move away from a stalled member', async () => {

@@ -19,7 +19,7 @@ import {
   type Stream,
   type StreamListener,
 } from './grpc/member-connection.ts';
-import { AUTHENTICATE, type Method } from './grpc/messages.ts';
+import { AUTHENTICATE, type Method, STATUS } from './grpc/messages.ts';
 
 export interface ChannelCallOptions {
   readonly effect: CallEffect;
@@ -31,19 +31,14 @@ export interface OpenStream<Request> {
   readonly connection: MemberConnection;
 }
 
-interface Login {
-  readonly atMs: number;
-  /** Resolves to `undefined` if the cluster has authentication turned off. */
-  readonly token: Promise<string | undefined>;
-}
+/** Resolves to the auth token, or to `undefined` if the cluster has authentication turned off. */
+type Login = Promise<string | undefined>;
 
 const DEFAULT_ATTEMPT_TIMEOUT_MS = 2_000;
 const DEFAULT_CALL_TIMEOUT_MS = 8_000;
 const PING_TIMEOUT_MS_MIN = 2_000;
 /** The backoff after a call has failed on every member. */
 const ROUND_BACKOFF_MS = 100;
-/** A login token that's younger than this can't have expired. */
-const TOKEN_FRESH_MS = 1_000;
 const AUTH_OFF = 'etcdserver: authentication is not enabled';
 /** With this header, a member that has no leader rejects calls immediately. */
 const LEADER_REQUIRED = ['hasleader', 'true'] as const;
@@ -60,6 +55,7 @@ export class Channel {
   #endpointIndex = 0;
   #login: Login | undefined;
   #onReplaced: (connection: MemberConnection) => void = () => {};
+  #isProbing = false;
   #isClosed = false;
 
   constructor(config: EtcdConfig, clock: Clock) {
@@ -97,7 +93,7 @@ export class Channel {
     method: Method<Request, Response>,
     listener: StreamListener<Response>,
   ): Promise<OpenStream<Request>> {
-    const token = await this.#currentLogin()?.token;
+    const token = await this.#currentLogin();
     const connection = this.#usableConnection();
     return { stream: connection.stream(method, headersFor(token), listener), connection };
   }
@@ -114,15 +110,10 @@ export class Channel {
     this.#onReplaced = listener;
   }
 
-  /**
-   * Drops the login if it's old enough to have expired, and returns whether it did. Call this after
-   * etcd denies a stream access, because etcd doesn't always say that an expired login was the cause.
-   */
-  forgetOldLogin(): boolean {
-    const login = this.#login;
-    if (login === undefined || this.#clock.now() - login.atMs < TOKEN_FRESH_MS) return false;
-    this.#forget(login);
-    return true;
+  /** Makes the next call log in again. Returns false if the client doesn't use a login. */
+  forgetLogin(): boolean {
+    this.#login = undefined;
+    return this.#config.user !== undefined;
   }
 
   close(): void {
@@ -145,6 +136,7 @@ export class Channel {
       try {
         return await connection.unary(method, request, { ...options, timeoutMs });
       } catch (error) {
+        if (options.signal?.aborted) void this.#probe(connection);
         if (options.signal?.aborted || !isMemberFault(error)) throw error;
         this.failOver(connection);
         if (error.outcome === 'unknown' || this.#clock.now() >= deadlineMs) {
@@ -157,6 +149,23 @@ export class Channel {
       if (attempt % endpoints.length === 0) {
         await sleep(this.#clock, ROUND_BACKOFF_MS, options.signal).catch(() => {});
       }
+    }
+  }
+
+  /**
+   * Checks on a member after a caller has stopped waiting for it. Otherwise, a client whose callers
+   * all give up before `attemptTimeout` would never leave a member that's frozen.
+   */
+  async #probe(connection: MemberConnection): Promise<void> {
+    if (this.#isProbing || this.#isClosed || connection !== this.#connection) return;
+    this.#isProbing = true;
+    try {
+      const [headers, timeoutMs] = [headersFor(undefined), this.attemptTimeoutMs];
+      await connection.unary(STATUS, {}, { effect: 'read', headers, timeoutMs });
+    } catch (error) {
+      if (isMemberFault(error)) this.failOver(connection);
+    } finally {
+      this.#isProbing = false;
     }
   }
 
@@ -189,8 +198,8 @@ export class Channel {
   #currentLogin(): Login | undefined {
     const { user, password = '' } = this.#config;
     if (user === undefined || this.#login) return this.#login;
-    const login: Login = { atMs: this.#clock.now(), token: this.#logIn(user, password) };
-    login.token.catch(() => this.#forget(login));
+    const login = this.#logIn(user, password);
+    login.catch(() => this.#forget(login));
     this.#login = login;
     return login;
   }
@@ -212,9 +221,9 @@ export class Channel {
   }
 }
 
-async function waitForToken(login: Login, signal: AbortSignal | undefined): Login['token'] {
+async function waitForToken(login: Login, signal: AbortSignal | undefined): Login {
   try {
-    return await abortable(login.token, signal);
+    return await abortable(login, signal);
   } catch (error) {
     throw signal?.aborted ? abortError(signal, 'rejected') : error;
   }

@@ -16,10 +16,10 @@ test.each([
       stream: { send: () => listener.onEnd(refusal), cancel() {}, finish() {} },
       connection: 3,
     });
-    const channel = { stream, forgetOldLogin: vi.fn(), failOver: vi.fn() };
+    const channel = { stream, forgetLogin: vi.fn(), failOver: vi.fn() };
     const renewal = renewLease(channel as unknown as Channel, 1n, { clock, timeoutMs: 100 });
     await expect(renewal).rejects.toMatchObject({ code, message: 'refused' });
-    expect(channel.forgetOldLogin).toHaveBeenCalledTimes(logins);
+    expect(channel.forgetLogin).toHaveBeenCalledTimes(logins);
     expect(channel.failOver.mock.calls).toEqual([[3]]);
     expect(clock.pending).toBe(0);
   },

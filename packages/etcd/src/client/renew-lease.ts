@@ -33,7 +33,7 @@ export async function renewLease(
     return await response.promise;
   } catch (error) {
     stream.cancel();
-    if (HoldfastError.is(error, 'unauthenticated')) channel.forgetOldLogin();
+    if (HoldfastError.is(error, 'unauthenticated')) channel.forgetLogin();
     channel.failOver(connection);
     throw HoldfastError.is(error, 'unavailable') ? withOutcome(error, 'unknown') : error;
   } finally {

@@ -42,6 +42,8 @@ interface Watch {
   next: Revision;
   /** The header of the watch's latest response. It's `undefined` until the watch is established. */
   seen: Header | undefined;
+  /** Whether etcd denied the last attempt to start the watch. */
+  wasDenied: boolean;
 }
 
 interface WatchStream {
@@ -79,6 +81,7 @@ export class Watches {
       bufferedBytes: 0,
       next: request.startRevision ?? 0,
       seen: undefined,
+      wasDenied: false,
     };
     this.#watches.add(watch);
     try {
@@ -163,6 +166,7 @@ export class Watches {
     // The reader only hears about the first confirmation, because it never notices a reconnect.
     if (!watch.seen) watch.batches.add({ header, events: [] });
     watch.seen = header;
+    watch.wasDenied = false;
     watch.next ||= header.revision + 1;
   }
 
@@ -197,7 +201,7 @@ export class Watches {
         ? new HoldfastError('compacted', 'etcd has compacted changes that the watch still needed.')
         : toWatchError(response.cancelReason);
     const isShuttingDown = error.code === 'unavailable' && !response.created;
-    if (isShuttingDown || (isAccessDenied(error) && this.#options.channel.forgetOldLogin())) {
+    if (isShuttingDown || (isAccessDenied(error) && this.#renewLogin([watch]))) {
       this.#restart(stream);
     } else {
       stream.watches.delete(watch.id);
@@ -207,8 +211,19 @@ export class Watches {
 
   #streamFailed(stream: WatchStream, error: HoldfastError): void {
     if (stream !== this.#stream) return;
-    if (isAccessDenied(error) && !this.#options.channel.forgetOldLogin()) this.failAll(error);
+    if (isAccessDenied(error) && !this.#renewLogin([...this.#watches])) this.failAll(error);
     else this.#restart(stream);
+  }
+
+  /**
+   * A stream keeps the token that it was opened with, and etcd doesn't always say when an expired
+   * token is why it denied a watch. So a denied watch gets one more try with a new login. Returns
+   * whether to make that try.
+   */
+  #renewLogin(denied: readonly Watch[]): boolean {
+    if (denied.every(({ wasDenied }) => wasDenied)) return false;
+    for (const watch of denied) watch.wasDenied = true;
+    return this.#options.channel.forgetLogin();
   }
 
   /** Gives up on the current stream and its connection, and resumes all watches after a backoff. */
