@@ -33,8 +33,8 @@ export interface Member {
 /** @beta */
 export interface GroupEvent {
   /**
-   * `failed` means that the member's session was lost, or that it left but the backend didn't
-   * record that within a second.
+   * `failed` usually means that the member's session was lost. You also get it for a member that
+   * left, if the backend didn't record that within a second or you read the event a minute late.
    */
   readonly type: 'joined' | 'changed' | 'left' | 'failed';
   readonly member: Member;

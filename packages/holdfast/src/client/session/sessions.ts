@@ -269,7 +269,7 @@ export class Sessions {
     if (this.#hasWarnedOfName) return;
     this.#hasWarnedOfName = true;
     const text =
-      "This client's grants have no backend ID, so guards can't detect tokens from a different lock backend. Give this user read access to the .holdfast/backend-id key.";
+      "This client's grants have no backend ID, so guards can't detect tokens from a different lock backend. Give this user read access to the .holdfast/backend-id key. If that key doesn't exist yet, take one lock as a user who can write it.";
     this.#context.log('warn', text, { key: '.holdfast/backend-id' });
   }
 
