@@ -36,8 +36,9 @@ test.each(experimental)('each name that only $name exports is tagged @beta', (en
 test('code that uses an experimental entry point or method is in a page or section that says so', () => {
   const methods = ['LockClient', 'Grant', 'Holdfast'].flatMap((type) => {
     const [members] = new RegExp(`^\\w+ ${type}\\b.*?^\\}`, 'ms').exec(REPORT)!;
-    return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g)!;
+    return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g) ?? [];
   });
+  expect(methods).toContain('group');
   const entries = experimental.map(({ name }) => name);
   const use = new RegExp(
     `from '(${entries.join('|')})'|(locks|db|client|grant)\\.(${methods.join('|')})\\b`,
