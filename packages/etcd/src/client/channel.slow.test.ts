@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import type { EtcdOptions } from 'holdfast';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { freePort, installed } from '#support/servers/daemon.ts';
 import { etcdctl, etcdUrl, startEtcd, startEtcdCluster } from '#support/servers/etcd.ts';
 import { PASSWORD, requireLogins } from '#support/servers/etcd-users.ts';
@@ -16,6 +16,8 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { openKv, putKey, readKeys } from '../../test/kv/helpers.ts';
 import type { Kv } from '../kv/contract.ts';
+import { MemberConnection } from './grpc/member-connection.ts';
+import { AUTHENTICATE } from './grpc/messages.ts';
 
 const NEVER = new AbortController().signal;
 
@@ -138,6 +140,48 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await setImmediate();
     // The clock has stopped again, so this read only succeeds if it starts on the other member.
     await read(AbortSignal.timeout(5_000));
+  });
+
+  it("moves a watch away from a member that's connected but no longer serves reads", async () => {
+    await using etcd = await startEtcd();
+    await using proxy = await startProxy(etcd.port);
+    const clock = new ManualClock();
+    const url = `etcd://127.0.0.1:${proxy.port},127.0.0.1:${etcd.port}`;
+    // A long timeout keeps gRPC's own pings, which use the real clock, from noticing the silence.
+    const kv = await opened(url, { clock, attemptTimeout: '10m', callTimeout: '1h' });
+    const watch = kv.watch({ key: utf8('seen') }, NEVER)[Symbol.asyncIterator]();
+    await watch.next();
+    proxy.silence();
+    await putKey(await opened(etcdUrl(etcd)), 'seen');
+
+    // The first step starts the client's check, and the second one times it out.
+    for (const ms of [5_000, 600_000]) {
+      clock.advance(ms);
+      await setImmediate();
+    }
+    const ticking = setInterval(() => clock.advance(10), 50);
+    onTestFinished(() => clearInterval(ticking));
+    expect((await within(watch.next(), 'the event')).value.events).toHaveLength(1);
+  });
+
+  it('reports a temporary failure if every new login is invalid by the time it is used', async () => {
+    await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
+    requireLogins(etcd, {});
+    const kv = await opened(`etcd://root:${PASSWORD}@127.0.0.1:${etcd.port}`);
+    const { unary } = MemberConnection.prototype;
+    // With JWTs, this happens when a script makes several changes to etcd's users in a row.
+    const spy = vi.spyOn(MemberConnection.prototype, 'unary');
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementation(function (this: MemberConnection, method, request, options) {
+      const headers = method === AUTHENTICATE ? [] : [['token', 'expired.1'] as const];
+      return unary.call(this, method, request, { ...options, headers });
+    });
+    await expect(putKey(kv, 'x')).rejects.toMatchObject({
+      code: 'unavailable',
+      outcome: 'rejected',
+    });
+    spy.mockRestore();
+    await putKey(kv, 'x');
   });
 
   it('calls and watches move away from a stalled member', async () => {

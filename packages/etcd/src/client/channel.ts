@@ -10,7 +10,8 @@
 
 import { type Clock, HoldfastError } from 'holdfast';
 import { abortError, backendClosed, parseDuration } from 'holdfast/backend';
-import { abortable, sleep } from 'holdfast/internal';
+import { abortable, errorMessage, sleep } from 'holdfast/internal';
+import { EPOCH_KEY } from '../kv/own-keys.ts';
 import type { EtcdConfig } from './config.ts';
 import type { CallEffect } from './grpc/errors.ts';
 import {
@@ -19,7 +20,7 @@ import {
   type Stream,
   type StreamListener,
 } from './grpc/member-connection.ts';
-import { AUTHENTICATE, type Method, STATUS } from './grpc/messages.ts';
+import { AUTHENTICATE, type Method, RANGE } from './grpc/messages.ts';
 
 export interface ChannelCallOptions {
   readonly effect: CallEffect;
@@ -82,8 +83,10 @@ export class Channel {
       try {
         return await this.#sendToAnyMember(method, request, { ...options, headers, deadlineMs });
       } catch (error) {
-        if (!login || isRetry || !needsNewLogin(error)) throw error;
+        if (!login || !needsNewLogin(error)) throw error;
         this.#forget(login);
+        // Every change to a user or role invalidates all JWTs, so this can happen twice in a row.
+        if (isRetry) throw new HoldfastError('unavailable', errorMessage(error), { cause: error });
       }
     }
   }
@@ -161,7 +164,8 @@ export class Channel {
     this.#isProbing = true;
     try {
       const [headers, timeoutMs] = [headersFor(undefined), this.attemptTimeoutMs];
-      await connection.unary(STATUS, {}, { effect: 'read', headers, timeoutMs });
+      // A member with a stalled disk still reports its status, but it can't serve a read.
+      await connection.unary(RANGE, { key: EPOCH_KEY }, { effect: 'read', headers, timeoutMs });
     } catch (error) {
       if (isMemberFault(error)) this.failOver(connection);
     } finally {
@@ -248,7 +252,7 @@ function preferCause(error: HoldfastError, earlier: HoldfastError | undefined): 
 }
 
 /** "user name is empty" means that authentication was turned on after a login that gave no token. */
-function needsNewLogin(error: unknown): boolean {
+export function needsNewLogin(error: unknown): boolean {
   return (
     HoldfastError.is(error, 'unauthenticated') &&
     error.outcome === 'rejected' &&

@@ -2,6 +2,7 @@
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, text } from 'holdfast/internal';
+import { EPOCH_KEY } from '../kv/own-keys.ts';
 import type { TxnRequest } from '../kv/transaction.ts';
 import { flattenTxn } from '../kv/txn-contents.ts';
 
@@ -12,8 +13,12 @@ export function nameDeniedKeys(error: unknown, request: TxnRequest): unknown {
   if (!HoldfastError.is(error, 'permission-denied')) return error;
   const { compare, operations } = flattenTxn(request);
   const prefixes = new Set([...compare, ...operations].map(({ key }) => prefixOf(key)));
-  const list = [...prefixes].map((prefix) => JSON.stringify(prefix)).join(', ');
-  const message = `${error.message}. The user must be allowed to read and write ${list}.`;
+  // Only `holdfast store advance` writes the epoch key, so most users shouldn't be allowed to.
+  const epochKey = text(EPOCH_KEY);
+  const list = [...prefixes]
+    .map((prefix) => `${JSON.stringify(prefix)}${prefix === epochKey ? ' (read only)' : ''}`)
+    .join(', ');
+  const message = `${error.message}. The user needs access to ${list}.`;
   return new HoldfastError(error.code, message, { outcome: error.outcome, cause: error });
 }
 

@@ -11,7 +11,7 @@ import { abortError, backendClosed, Mailbox } from 'holdfast/backend';
 import { epochChanged } from '../kv/errors.ts';
 import type { Header, Revision } from '../kv/transaction.ts';
 import type { WatchBatch, WatchRequest } from '../kv/watch.ts';
-import type { Channel, OpenStream } from './channel.ts';
+import { type Channel, needsNewLogin, type OpenStream } from './channel.ts';
 import { toEvents, toWatchMessage } from './grpc/convert.ts';
 import { toWatchError } from './grpc/errors.ts';
 import type { MemberConnection } from './grpc/member-connection.ts';
@@ -52,11 +52,13 @@ interface WatchStream {
   /** etcd confirms watches in the order they were requested, and a rejection doesn't have the ID. */
   readonly unconfirmed: Watch[];
   connection?: MemberConnection;
+  cancelCheck?: () => void;
 }
 
 /** The backoff before reopening the stream doubles with each failure, within these bounds. */
 const BACKOFF_MS_MIN = 20;
 const BACKOFF_MS_MAX = 1_000;
+const CHECK_EVERY_MS = 5_000;
 /** The approximate memory that an event takes besides its key and value. */
 const EVENT_BYTES = 200;
 
@@ -144,10 +146,26 @@ export class Watches {
       },
       (error: unknown) => this.#streamFailed(stream, HoldfastError.from(error)),
     );
+    this.#checkLater(stream);
     return stream;
   }
 
+  /**
+   * A member that has stalled looks just like one with no changes to report. So while the stream is
+   * open, we send it a read now and then. If that read times out, the channel fails over and the
+   * stream follows.
+   */
+  #checkLater(stream: WatchStream): void {
+    const { clock, readLatestHeader } = this.#options;
+    const check = async (): Promise<void> => {
+      await readLatestHeader(0).catch(() => {});
+      if (stream === this.#stream) this.#checkLater(stream);
+    };
+    stream.cancelCheck = clock.wakeAt(clock.now() + CHECK_EVERY_MS, () => void check());
+  }
+
   #closeStream(): void {
+    this.#stream?.cancelCheck?.();
     this.#stream?.opened.then(({ stream }) => stream.cancel()).catch(() => {});
     this.#stream = undefined;
   }
@@ -201,7 +219,7 @@ export class Watches {
         ? new HoldfastError('compacted', 'etcd has compacted changes that the watch still needed.')
         : toWatchError(response.cancelReason);
     const isShuttingDown = error.code === 'unavailable' && !response.created;
-    if (isShuttingDown || (isAccessDenied(error) && this.#renewLogin([watch]))) {
+    if (isShuttingDown || (isAccessDenied(error) && this.#renewLogin(error, [watch]))) {
       this.#restart(stream);
     } else {
       stream.watches.delete(watch.id);
@@ -211,18 +229,20 @@ export class Watches {
 
   #streamFailed(stream: WatchStream, error: HoldfastError): void {
     if (stream !== this.#stream) return;
-    if (isAccessDenied(error) && !this.#renewLogin([...this.#watches])) this.failAll(error);
+    if (isAccessDenied(error) && !this.#renewLogin(error, [...this.#watches])) this.failAll(error);
     else this.#restart(stream);
   }
 
   /**
-   * A stream keeps the token that it was opened with, and etcd doesn't always say when an expired
-   * token is why it denied a watch. So a denied watch gets one more try with a new login. Returns
-   * whether to make that try.
+   * Returns whether denied watches should try again with a new login. A stream keeps the token that
+   * it was opened with, and etcd doesn't always say when that token is why it denied a watch. So
+   * even if the error has another reason, a watch gets one more try.
    */
-  #renewLogin(denied: readonly Watch[]): boolean {
-    if (denied.every(({ wasDenied }) => wasDenied)) return false;
-    for (const watch of denied) watch.wasDenied = true;
+  #renewLogin(error: HoldfastError, denied: readonly Watch[]): boolean {
+    if (!needsNewLogin(error)) {
+      if (denied.every(({ wasDenied }) => wasDenied)) return false;
+      for (const watch of denied) watch.wasDenied = true;
+    }
     return this.#options.channel.forgetLogin();
   }
 
