@@ -8,10 +8,10 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
  * last and leave the other workers idle.
  */
 const FIRST = [
-  /(console|locks.run)\.slow\.test\.ts$/,
-  /(primitives|conformance|postgres.backend|examples|fuzz)(\.slow)?\.test\.ts$/,
-  /etcd.channel\.slow\.test\.ts$/,
-  /(postgres|postgres.(transaction|with-lock))\.test\.ts$/,
+  /(blocked-event-loop|busy-pool|guard.suite|implicit(-transactions)?)\.slow\.test\.ts$/,
+  /suites.(database|jobs).|postgres.(transaction|with-lock)\.test\.ts$/,
+  /(console|locks.run|follow.calls|ordering-guide|silent-connections|jobs)\.slow\.test\.ts$/,
+  /(primitives|conformance|postgres.backend|examples|holdfast)(\.slow)?\.test\.ts$/,
   /./,
 ];
 
@@ -53,10 +53,44 @@ const ALONE = [
 ];
 
 /**
+ * These tests need something to happen within a short span of real time, so they could fail on a
+ * busy machine. They run one file at a time, after all the others.
+ */
+const REAL_TIME = [
+  'packages/etcd/src/client/channel.slow.test.ts',
+  'packages/holdfast/src/backend/database/notifications.test.ts',
+  'packages/holdfast/src/backend/directory/unresponsive-owner.slow.test.ts',
+  'packages/holdfast/src/backend/redis/{backend,data-loss}.test.ts',
+  'packages/holdfast/src/base/node/process-lock.slow.test.ts',
+  'packages/holdfast/src/database/postgres/job-speed.test.ts',
+  'packages/holdfast/src/guard/cache/cache.slow.test.ts',
+  'packages/holdfast/src/guard/http/{guard,pipelining,proxy.slow,upstream}.test.ts',
+  'packages/holdfast/src/guard/redis/guard.test.ts',
+  'packages/holdfast/src/guard/stream/guard.slow.test.ts',
+  'packages/holdfast/src/integrations/redlock/redlock.slow.test.ts',
+  'packages/holdfast/test/{schedules.slow,slow-and-nested-callbacks,watchdog.slow}.test.ts',
+  'test/integration/cli/etcd.slow.test.ts',
+  'test/integration/http-locks/handler.slow.test.ts',
+  'test/integration/platforms/serverless.slow.test.ts',
+];
+
+/**
  * `npm test` excludes slow files, and `-w` excludes other packages. It's done here because
  * `--exclude` doesn't apply to Vitest projects.
  */
 const LEFT_OUT = process.env.HOLDFAST_TEST_EXCLUDE?.split(',').filter(Boolean) ?? [];
+
+/** Settings for files that share a process. */
+const SHARED_PROCESS = {
+  // Reloading modules for every file would use a quarter of the CPU time.
+  isolate: false,
+  // Let Node.js load modules natively. Vite's module runner turns every use of an import into a
+  // getter call.
+  experimental: { viteModuleRunner: false, nodeLoader: false },
+  // The cores are already busy, so parallel garbage collection threads would only wait for each
+  // other.
+  execArgv: [...SOURCE_FLAGS, '--single-threaded-gc'],
+};
 
 const config: ViteUserConfig = {
   resolve: {
@@ -92,20 +126,25 @@ const config: ViteUserConfig = {
     projects: [
       {
         extends: true,
-        // Reloading modules for every file would use a quarter of the CPU time.
         test: {
+          ...SHARED_PROCESS,
+          name: 'parallel',
           include: ['packages/*/{src,test}/**/*.test.ts', 'test/**/*.test.ts'],
-          exclude: [...ALONE, ...LEFT_OUT],
-          isolate: false,
-          // Let Node.js load modules natively. Vite's module runner turns every use of an import
-          // into a getter call.
-          experimental: { viteModuleRunner: false, nodeLoader: false },
-          // The cores are already busy, so parallel garbage collection threads would only wait for
-          // each other.
-          execArgv: [...SOURCE_FLAGS, '--single-threaded-gc'],
+          exclude: [...ALONE, ...REAL_TIME, ...LEFT_OUT],
         },
       },
-      { extends: true, test: { include: ALONE, exclude: LEFT_OUT } },
+      { extends: true, test: { name: 'alone', include: ALONE, exclude: LEFT_OUT } },
+      {
+        extends: true,
+        test: {
+          ...SHARED_PROCESS,
+          name: 'real time',
+          include: REAL_TIME,
+          exclude: LEFT_OUT,
+          maxWorkers: 1,
+          sequence: { groupOrder: 1 },
+        },
+      },
     ],
   },
 };
