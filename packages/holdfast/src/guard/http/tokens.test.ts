@@ -52,7 +52,7 @@ async function statusFor(guard: HttpGuard, header: string): Promise<number> {
   }
 }
 
-/** Sends a few headers to a new guard. The controls use `rewrite` to imitate a lenient parser. */
+/** Sends a few headers to a new guard. The controls use `rewrite` to simulate a lenient parser. */
 function matchesModel(rewrite = (header: string): string => header): fc.IAsyncProperty<[string[]]> {
   return fc.asyncProperty(headers, async (sent) => {
     const guard = new HttpGuard(new MemoryMarks());
