@@ -1,7 +1,7 @@
 /**
- * Cuts the connection to real etcd 500 times while the client is busy, first without TLS and then
- * with it. Some calls are also aborted at a random moment. On Node 20, closing HTTP/2 streams at
- * the wrong time can corrupt the native heap, so merely surviving is part of the test.
+ * Cuts the connection to real etcd hundreds of times while the client is busy, first without TLS
+ * and then with it. Some calls are also aborted at a random moment. On Node 20, closing HTTP/2
+ * streams at the wrong time can corrupt the native heap, so merely surviving is part of the test.
  *
  * Sixteen callers each write unique keys, and four more increment a counter under a lock. The test
  * requires that:
@@ -44,10 +44,11 @@ export const experiment: Experiment = {
     'the etcd client neither loses, repeats, nor misreports a write while its connection is cut',
   needs: { etcd: 'etcd-server', openssl: 'openssl' },
   async run(context) {
-    const cuts = context.long ? 5_000 : 500;
+    // There are fewer cuts with TLS, because many of them cost a two-second timeout (ADR 246).
+    const [cuts, tlsCuts] = context.long ? [5_000, 500] : [500, 50];
     const runs = {
       plain: await runWithCuts(context, { cuts }),
-      TLS: await runWithCuts(context, { cuts, usesTls: true }),
+      TLS: await runWithCuts(context, { cuts: tlsCuts, usesTls: true }),
     };
     const control = await runWithCuts(context, { cuts: 100, retriesUnknown: true });
     const repeated = control.damage['writes applied twice'];
