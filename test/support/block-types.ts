@@ -46,7 +46,11 @@ export async function checkBlockTypes(pages: Readonly<Record<string, string>>): 
   };
   try {
     const { devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
-    await installPacked(project, [...Object.keys(devDependencies), '@holdfast/byzantine']);
+    await installPacked(project, [
+      ...Object.keys(devDependencies),
+      '@holdfast/byzantine',
+      '@holdfast/etcd',
+    ]);
     write('package.json', '{ "type": "module" }');
     write('tsconfig.json', JSON.stringify({ compilerOptions, files: [...files.keys()] }));
     for (const [path, lines] of files) write(path, lines.map(({ text }) => text).join('\n'));
