@@ -101,7 +101,7 @@ const config: ViteUserConfig = {
   test: {
     pool: 'forks',
     // Many tests wait on real servers, so two cores can handle more than two workers.
-    maxWorkers: 4,
+    maxWorkers: 6,
     // Concurrent tests hold leases in real time, and a busy machine would miss renewals with a
     // higher limit. Test files can't override this setting.
     maxConcurrency: 5,
