@@ -32,14 +32,14 @@ class LongFirst extends BaseSequencer {
  * process.
  */
 const ALONE = [
+  'test/integration/round-trips.test.ts',
+  'test/suites/jobs/postgres-generic.slow.test.ts',
   // Fake timers and a mocked clock would also drive the timers that earlier files have left behind.
   'test/suites/schedules/{postgres,*.slow}.test.ts',
   'packages/holdfast/src/database/sqlite/pace.test.ts',
-  // The long-wait warning is only logged once per process.
+  // These expect a warning that's only emitted once per process.
   'packages/holdfast/src/client/log.test.ts',
-  'test/integration/production.slow.test.ts',
-  'test/integration/round-trips.test.ts',
-  'test/suites/jobs/postgres-generic.slow.test.ts',
+  'packages/holdfast/src/guard/redis/shared-loss.test.ts',
   // typeorm-transactional patches TypeORM permanently.
   'test/integration/implicit-transactions.slow.test.ts',
   'test/suites/database/implicit.slow.test.ts',

@@ -51,11 +51,13 @@ interface HolderOptions {
   readonly before?: string;
   /** The command that runs the program. */
   readonly command?: readonly string[];
+  /** Set this to `pipe` to read the program's warnings from `child.stderr`. */
+  readonly stderr?: 'inherit' | 'pipe';
 }
 
 /** Starts a process that holds the lock "a". */
 async function holder(url: string, options: HolderOptions = {}): Promise<ChildProcess> {
-  const { ttl = '5m', before = '', command = [] } = options;
+  const { ttl = '5m', before = '', command = [], stderr = 'inherit' } = options;
   const program = `
     const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
     const locks = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
@@ -65,7 +67,7 @@ async function holder(url: string, options: HolderOptions = {}): Promise<ChildPr
     setInterval(() => {}, 1_000);`;
   const node = [process.execPath, '--input-type=module', '--eval', program];
   const [first = '', ...rest] = [...command, ...node];
-  const child = spawn(first, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
+  const child = spawn(first, rest, { stdio: ['ignore', 'pipe', stderr] });
   onTestFinished(() => void child.kill('SIGKILL'));
   await once(createInterface({ input: child.stdout! }), 'line');
   return child;
@@ -148,22 +150,31 @@ test.skipIf(!hasEtcd)(
   },
 );
 
-test.skipIf(!hasEtcd)('a program without a log is warned when another store answers', async () => {
-  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
-  onTestFinished(() => warn.mockRestore());
-  const warnings = (): string => warn.mock.calls.join('\n');
-  const proxy = await startProxy((await startMember()).port);
-  onTestFinished(() => proxy.close());
-  const locks = await connected(`etcd://127.0.0.1:${proxy.port}`, { ttl: '3s' });
-  locks.schedule('s', '* * * * * *', () => {});
-  // Of all long waits, only the first causes a warning.
-  await locks.acquire('a');
-  locks.acquire('a').catch(() => {});
-  await expect.poll(warnings, { timeout: 20_000 }).toContain('To see every long wait');
-  proxy.target = (await startMember()).port;
-  proxy.cut();
-  await expect.poll(warnings, { timeout: 30_000 }).toContain('A different cluster is responding');
-});
+test.skipIf(!hasEtcd)(
+  'a program without a log is warned about a long wait, and then about a replaced cluster',
+  async () => {
+    const proxy = await startProxy((await startMember()).port);
+    onTestFinished(() => proxy.close());
+    // Only a process's first long wait causes a warning, so the program needs its own process.
+    const child = await holder(`etcd://127.0.0.1:${proxy.port}`, {
+      ttl: '3s',
+      before: `
+        locks.schedule('s', '* * * * * *', () => {});
+        await locks.acquire('b');
+        locks.acquire('b').catch(() => {});`,
+      stderr: 'pipe',
+    });
+    let warnings = '';
+    child.stderr!.setEncoding('utf8').on('data', (text) => (warnings += text));
+    await expect.poll(() => warnings, { timeout: 20_000 }).toContain('To see every long wait');
+
+    proxy.target = (await startMember()).port;
+    proxy.cut();
+    await expect
+      .poll(() => warnings, { timeout: 30_000 })
+      .toContain('A different cluster is responding');
+  },
+);
 
 test.each(['refusing', 'silent'] as const)(
   'an outage of half the TTL costs no lock, whenever it begins (%s)',
