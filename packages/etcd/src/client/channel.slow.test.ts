@@ -126,6 +126,22 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     expect((await allowed.next()).value.events).toHaveLength(1);
   });
 
+  it.each([
+    ['unauthenticated', ['user', 'delete', 'app']],
+    ['permission-denied', ['user', 'revoke-role', 'app', 'app']],
+  ])('fails a watch with %s if its user loses access before it reconnects', async (code, args) => {
+    await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
+    await using proxy = await startProxy(etcd.port);
+    requireLogins(etcd, { app: ['shop/', '.holdfast/'] });
+    const kv = await opened(`etcd://app:${PASSWORD}@127.0.0.1:${proxy.port}`);
+    const watch = kv.watch({ key: utf8('shop/a') }, NEVER)[Symbol.asyncIterator]();
+    await watch.next();
+
+    etcdctl(etcd, '--user', `root:${PASSWORD}`, ...args);
+    proxy.cut();
+    await expect(within(watch.next(), 'the watch to fail')).rejects.toMatchObject({ code });
+  });
+
   it('leaves a silent member even if every caller gives up before the attempt times out', async () => {
     await using etcd = await startEtcd();
     await using proxy = await startProxy(etcd.port);

@@ -264,9 +264,14 @@ export class Watches {
   async #resume(): Promise<void> {
     let seen = 0;
     for (const watch of this.#watches) seen = Math.max(seen, watch.seen?.revision ?? 0);
-    // The cluster may have been restored while we were disconnected.
-    const end = await this.#options.readLatestHeader(seen).catch(() => undefined);
-    if (!end) return this.#resumeLater();
+    let end: Header;
+    try {
+      // The cluster may have been restored while we were disconnected.
+      end = await this.#options.readLatestHeader(seen);
+    } catch (error) {
+      // The channel has already replaced an expired login, so retrying a denied read won't help.
+      return isAccessDenied(error) ? this.failAll(error) : this.#resumeLater();
+    }
     for (const watch of this.#watches) {
       // A watch that started during the backoff is already on the new stream.
       if (this.#stream?.watches.has(watch.id)) continue;
@@ -281,6 +286,6 @@ function send({ opened }: WatchStream, message: WatchMessage): void {
   opened.then(({ stream }) => stream.send(message)).catch(() => {});
 }
 
-function isAccessDenied(error: HoldfastError): boolean {
+function isAccessDenied(error: unknown): error is HoldfastError {
   return HoldfastError.is(error, 'permission-denied', 'unauthenticated');
 }
