@@ -10,10 +10,10 @@ import type { Query } from './route.ts';
 
 /** Shows its children only to users who are allowed to perform actions. */
 export function IfAllowed(props: {
-  readonly kind: 'lock' | 'schedule' | 'job' | 'effect';
+  /** Set this if a read-only console also hides data here, such as a job's payload. */
+  readonly hidesData?: boolean;
   readonly children: ComponentChildren;
 }): JSX.Element | null {
-  const { kind } = props;
   const isAllowed = useSignal<boolean | undefined>(undefined);
   useEffect(() => {
     const show = (answer: boolean): void => {
@@ -23,7 +23,7 @@ export function IfAllowed(props: {
   }, []);
   if (isAllowed.value) return <>{props.children}</>;
   const option = about.value?.isCommand ? '--allow-actions' : 'allowActions';
-  const rejection = `This console is read-only. To ${kind === 'job' || kind === 'effect' ? 'see data and ' : ''}make changes, use ${option}.`;
+  const rejection = `This console is read-only. To ${props.hidesData ? 'see data and ' : ''}make changes, use ${option}.`;
   return isAllowed.value === false ? <p class="faint">{rejection}</p> : null;
 }
 

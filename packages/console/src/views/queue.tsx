@@ -41,7 +41,7 @@ export function QueuePage(): JSX.Element {
         {displayName(name)} <small>{queue && kindOf(queue)}</small>
       </DetailHeading>
       {error && <p role="alert">Couldn't read the current holder: {error.message}</p>}
-      <IfAllowed kind="lock">
+      <IfAllowed>
         <BreakLock name={name} holders={queue?.holders ?? []} />
       </IfAllowed>
       {queue ? (

@@ -49,7 +49,7 @@ export function Resolution({ effect }: EffectProps): JSX.Element {
       <h2>{HEADINGS[state]}</h2>
       <Summary effect={effect} />
       {advice && <p>{advice}</p>}
-      <IfAllowed kind="effect">
+      <IfAllowed hidesData>
         <HiddenData
           key={version}
           label={hasError ? 'the error message and payload' : 'the payload and response'}

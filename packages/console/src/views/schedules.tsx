@@ -181,7 +181,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
           <Moment ms={row.lastCompletedMs} />
         </dd>
       </dl>
-      <IfAllowed kind="schedule">
+      <IfAllowed>
         <Control row={row} />
       </IfAllowed>
       {error && <p role="alert">{error.message}</p>}

@@ -99,7 +99,7 @@ function RemedyControl({ remedy }: { readonly remedy: Remedy }): JSX.Element {
     default: {
       const { action, ...query } = remedy;
       return (
-        <IfAllowed kind="job">
+        <IfAllowed hidesData>
           <ActionButton
             label={action === 'retry-failed' ? 'Retry all' : 'Restart this job'}
             action={action}

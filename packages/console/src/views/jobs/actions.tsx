@@ -20,7 +20,7 @@ export function RepairAll(props: {
   const [outcome, start] = useAction();
   if (!isOffered) return outcome ? <output>{outcome}</output> : null;
   return (
-    <IfAllowed kind="job">
+    <IfAllowed hidesData>
       <div class="tools">
         <ActionButton label="Retry all failed" action="retry-failed" query={filter} start={start} />
         <ActionButton

@@ -86,7 +86,7 @@ export function JobPage({ name, id }: JobId): JSX.Element {
           <section class="card">
             <h2>Details</h2>
             <Facts row={job} columns={FACTS} />
-            <IfAllowed kind="job">
+            <IfAllowed hidesData>
               <Repair job={job} />
               <HiddenData
                 key={`${job.state} ${job.attempts}`}

@@ -31,8 +31,8 @@ export function JobTable(props: {
   readonly polled: Polled<ReportPage<ListedJob>>;
   readonly empty: ComponentChildren;
 }): JSX.Element {
-  const hasArguments = props.polled.answer?.items.some((job) => job.orderingKey !== undefined);
-  const columns = COLUMNS.filter((column) => hasArguments || column !== ORDERING_KEY);
+  const hasKeys = props.polled.answer?.items.some((job) => job.orderingKey !== undefined);
+  const columns = COLUMNS.filter((column) => hasKeys || column !== ORDERING_KEY);
   return <PagedTable {...props} columns={columns} open={linkToJob} />;
 }
 
