@@ -9,7 +9,7 @@
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { imitate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
+import { emulate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
 import { REDIS_PLATFORMS } from '#support/servers/redis-platforms.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
@@ -29,7 +29,7 @@ const PLATFORMS: readonly Platform[] = [
       name,
       tutorial: 'start/postgres',
       refusal: one.refusal,
-      start: () => imitate(one),
+      start: () => emulate(one),
     }),
   ),
   ...REDIS_PLATFORMS.map((one): Platform => ({ ...one, tutorial: 'start/redis' })),

@@ -11,7 +11,7 @@ import { runCommand } from '#support/commands.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { killServer, postgresCommands } from '#support/servers/postgres.ts';
-import { imitate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
+import { emulate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../../packages/holdfast/src/database/mysql/index.ts';
@@ -52,24 +52,24 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   for (const [name, { refusal, ...platform }] of Object.entries(POSTGRES_PLATFORMS)) {
     if (refusal)
       test(`${name} is rejected at startup, before any tables are created`, async () => {
-        await using imitation = await imitate(platform);
-        await expectRejection(connect(imitation.url), refusal);
-        await expectRejection(createPostgresHoldfast(openPool(imitation.url)), refusal);
+        await using emulation = await emulate(platform);
+        await expectRejection(connect(emulation.url), refusal);
+        await expectRejection(createPostgresHoldfast(openPool(emulation.url)), refusal);
         const schemas = "select count(*) from pg_namespace where nspname like 'holdfast%'";
-        expect((await imitation.server.psql(schemas)).stdout).toBe('0');
+        expect((await emulation.server.psql(schemas)).stdout).toBe('0');
       });
     else
       test(`${name} works with default options`, async () => {
-        await using imitation = await imitate(platform);
-        await (await connect(imitation.url)).close();
-        await using holdfast = await createPostgresHoldfast(openPool(imitation.url));
+        await using emulation = await emulate(platform);
+        await (await connect(emulation.url)).close();
+        await using holdfast = await createPostgresHoldfast(openPool(emulation.url));
         await expectToWork(holdfast);
       });
   }
 
   test('with fsync off, each call names the option that it takes', async () => {
-    await using imitation = await imitate(POSTGRES_PLATFORMS['fsync off']!);
-    const pool = openPool(imitation.url);
+    await using emulation = await emulate(POSTGRES_PLATFORMS['fsync off']!);
+    const pool = openPool(emulation.url);
     await expectRejection(
       createPostgresHoldfast(pool, { locks: 'memory:' }),
       /pass { allowUnsafe: true }/,
@@ -78,14 +78,14 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     await expectToWork(holdfast);
     await expectRejection(connect(pool), /pass { backend: { allowUnsafe: true } }/);
     await (await connect(pool, { backend: { allowUnsafe: true } })).close();
-    await (await createPostgresHoldfast(pool, { allowUnsafe: true, locks: imitation.url })).close();
-    const args = ['doctor', '--url', `${imitation.url}?allowUnsafe=true`];
+    await (await createPostgresHoldfast(pool, { allowUnsafe: true, locks: emulation.url })).close();
+    const args = ['doctor', '--url', `${emulation.url}?allowUnsafe=true`];
     await (await connect(args[2])).close();
     expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('Turn on fsync');
   });
 
   test('Neon is refused if commits do not wait for its storage', async () => {
-    await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
+    await using neon = await emulate(POSTGRES_PLATFORMS.Neon!);
     await neon.server.psql('alter role app set synchronous_commit = local');
     await expectRejection(createPostgresHoldfast(openPool(neon.url)), /synchronous_commit/);
   });
@@ -94,7 +94,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     ['a sleep keeps the epoch', 'a1', true],
     ['a restore begins a new epoch', 'b2', false],
   ])('on Neon, %s', async (_, timeline, isSame) => {
-    await using neon = await imitate(POSTGRES_PLATFORMS.Neon!);
+    await using neon = await emulate(POSTGRES_PLATFORMS.Neon!);
     const readEpoch = async () => {
       await using holdfast = await createPostgresHoldfast(openPool(neon.url));
       await holdfast.withLock('a', (tx) => tx.query('select 1'));

@@ -21,7 +21,7 @@ export interface PostgresPlatform extends PostgresOptions {
   readonly refusal?: RegExp;
 }
 
-export interface Imitation extends AsyncDisposable {
+export interface Emulation extends AsyncDisposable {
   readonly url: string;
   /** For what only the provider may do. */
   readonly server: Postgres;
@@ -63,7 +63,7 @@ export const POSTGRES_PLATFORMS: Readonly<Record<string, PostgresPlatform>> = {
   },
 };
 
-export async function imitate(platform: PostgresPlatform): Promise<Imitation> {
+export async function emulate(platform: PostgresPlatform): Promise<Emulation> {
   const server = await startPostgres(platform);
   try {
     const { stderr } = await server.psql(

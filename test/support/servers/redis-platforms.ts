@@ -37,18 +37,18 @@ const UPSTASH: Restrictions = {
 
 export const REDIS_PLATFORMS: readonly {
   name: string;
-  imitates: string;
+  emulates: string;
   refusal?: RegExp;
   start(): Promise<Server>;
 }[] = [
   {
     name: 'Redis Cloud',
-    imitates: 'scripts cannot call INFO, which has fewer fields',
+    emulates: 'scripts cannot call INFO, which has fewer fields',
     start: () => startRestricted(REDIS_CLOUD),
   },
   {
     name: 'Redis Cloud, Active-Active',
-    imitates: 'as Redis Cloud, and INFO has the section crdt',
+    emulates: 'as Redis Cloud, and INFO has the section crdt',
     refusal: /Active-Active.*Use a database with a single primary/,
     start: () =>
       startRestricted({
@@ -58,12 +58,12 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'Upstash',
-    imitates: 'INFO tells nothing about replication or the process',
+    emulates: 'INFO tells nothing about replication or the process',
     start: () => startRestricted(UPSTASH),
   },
   {
     name: 'Upstash with eviction',
-    imitates: 'as Upstash, with the policy optimistic-volatile',
+    emulates: 'as Upstash, with the policy optimistic-volatile',
     refusal: /optimistic-volatile.*noeviction/,
     start: () =>
       startRestricted({
@@ -73,12 +73,12 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'ElastiCache, MemoryDB and Azure Cache for Redis',
-    imitates: 'no CONFIG, ACL or other commands of an administrator',
+    emulates: 'no CONFIG, ACL or other commands of an administrator',
     start: () => startRestricted({ without: `${ADMINISTRATION} ACL MODULE PSYNC SLAVEOF SYNC` }),
   },
   {
     name: 'ElastiCache Serverless',
-    imitates: 'scripts need a key, and can call neither TIME nor INFO',
+    emulates: 'scripts need a key, and can call neither TIME nor INFO',
     refusal: /TIME.*ElastiCache Serverless.*node-based/,
     start: () =>
       startRestricted({
@@ -89,7 +89,7 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'Memorystore',
-    imitates: 'no CLIENT, CLUSTER, COMMAND, or commands of an administrator',
+    emulates: 'no CLIENT, CLUSTER, COMMAND, or commands of an administrator',
     start: () => startRestricted({ without: `${ADMINISTRATION} ACL CLIENT CLUSTER COMMAND` }),
   },
 ];
