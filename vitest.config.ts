@@ -8,7 +8,7 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
  * last and leave the other workers idle.
  */
 const FIRST = [
-  /(blocked-event-loop|busy-pool|guard.suite|implicit(-transactions)?)\.slow\.test\.ts$/,
+  /(blocked-event-loop|busy-pool|pool-rules|guard.suite|implicit(-transactions)?)\.slow\.test\.ts$/,
   /suites.(database|jobs).|postgres.(transaction|with-lock)\.test\.ts$/,
   /(console|locks.run|follow.calls|ordering-guide|silent-connections|jobs)\.slow\.test\.ts$/,
   /(primitives|conformance|postgres.backend|examples|holdfast)(\.slow)?\.test\.ts$/,
@@ -71,6 +71,7 @@ const REAL_TIME = [
   'packages/holdfast/test/{schedules.slow,slow-and-nested-callbacks,watchdog.slow}.test.ts',
   'test/integration/cli/etcd.slow.test.ts',
   'test/integration/http-locks/handler.slow.test.ts',
+  'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
 ];
 

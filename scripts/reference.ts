@@ -157,7 +157,7 @@ An error doesn't always mean that nothing happened. For example, a commit can su
 
 | Outcome | Meaning |
 |---|---|
-| \`rejected\` | Nothing changed. |
+| \`rejected\` | Nothing changed. If the call ran your callback in a database transaction, that transaction didn't commit. |
 | \`unknown\` | The operation may have taken effect. Find out whether it did before you retry. |
 
 ## Codes

@@ -39,7 +39,11 @@ export type { LastRun, Schedule, ScheduleOptions } from './client/schedule/sched
 export type { ScheduledRun } from './client/schedule/scheduled-run.ts';
 export type { WaitReport } from './client/waiting.ts';
 export type { Holdfast } from './database/holdfast.ts';
-export type { DatabaseLockOptions, HoldfastOptions } from './database/options.ts';
+export type {
+  DatabaseLockOptions,
+  DatabaseTryLockOptions,
+  HoldfastOptions,
+} from './database/options.ts';
 export type { CallbackContext } from './database/transaction.ts';
 export type {
   AsJson,

@@ -81,6 +81,8 @@ export interface DatabaseLockOptions<Tx> extends WithLockOptions, RetryTransacti
   readonly tx?: Tx | undefined;
 }
 
+export type DatabaseTryLockOptions<Tx> = Omit<DatabaseLockOptions<Tx>, 'waitTimeout' | 'onWait'>;
+
 export interface DatabaseWithFenceOptions extends FenceOptions, RetryTransactionOption {
   /**
    * Set this to `single-use` to let each fencing token commit only one transaction.

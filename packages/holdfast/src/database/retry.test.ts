@@ -12,6 +12,7 @@ const PLAIN: RetryPolicy = {
   mayRerunCallback: false,
   leaseCount: 1,
   hasGivenGrant: false,
+  hasTimeout: false,
   recovery: undefined,
 };
 const WITH_ROW: RetryPolicy = { ...PLAIN, mayRerunCallback: true, recovery: { waitMs: 60_000 } };
@@ -66,23 +67,21 @@ describe('any transaction', () => {
     ]);
   });
 
-  test('stops waiting for a spare connection as soon as its timeout expires', () => {
-    const failure = { kind: 'no-spare-connection' } as const;
-    expect(decide(PLAIN, { failure, leftMs: 1 }, { failure, leftMs: 0 })).toMatchObject([
-      { action: 'retry' },
-      { action: 'fail', error: { code: 'deadline-exceeded' } },
-    ]);
-  });
-
   test("never retries the callback's own error", () => {
     const attempt = { ...failWith('conflict'), stage: 'callback', isCallbackError: true } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['fail']);
   });
 
-  test('gives up its leases when the pool has no connection for it', () => {
-    expect(actionsOf(decide(PLAIN, { failure: { kind: 'no-connection' } }))).toEqual([
-      'start-over',
-    ]);
+  test("gives up its leases if its transaction doesn't open, and otherwise keeps its place", () => {
+    const stalled = { failure: { kind: 'stalled' } } as const;
+    expect(actionsOf(decide(PLAIN, stalled))).toEqual(['start-over']);
+    expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, stalled))).toEqual(['retry']);
+  });
+
+  test('fails after twelve stalls, unless the caller set a timeout', () => {
+    const stalls = Array.from({ length: 12 }, () => ({ failure: { kind: 'stalled' } }) as const);
+    expect(actionsOf(decide(PLAIN, ...stalls)).slice(-2)).toEqual(['start-over', 'fail']);
+    expect(actionsOf(decide({ ...PLAIN, hasTimeout: true }, ...stalls))).not.toContain('fail');
   });
 
   test('takes its leases again twice when their tokens are too old', () => {

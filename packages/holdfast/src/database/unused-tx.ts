@@ -17,8 +17,8 @@ interface UnusedTx {
   readonly name: string;
   readonly callback: unknown;
   /**
-   * Distinguishes schedules from each other, since we wrap all of their callbacks in the same
-   * function.
+   * The job type or schedule that the callback belongs to. It also distinguishes schedules from
+   * each other, since we wrap all of their callbacks in the same function.
    */
   readonly jobName?: string | undefined;
 }
@@ -35,6 +35,7 @@ export function warnOfUnusedTx(
   const key = `${kind} ${jobName} ${callback}`;
   if (warned.has(key) || warned.size >= WARNINGS_MAX) return;
   warnedByGuard.set(database, warned.add(key));
-  const text = `The callback for "${name}" didn't use its tx. ${ADVICE[kind]}`;
+  const subject = jobName === undefined ? `"${name}"` : `"${name}" in "${jobName}"`;
+  const text = `The callback for ${subject} didn't use its tx. ${ADVICE[kind]}`;
   database.log('warn', text, { name, isAboutUsage: true });
 }

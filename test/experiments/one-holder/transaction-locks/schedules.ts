@@ -51,6 +51,11 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
         'holdfast_guard.require_lock_request(lock, name, token, pinned)',
         'true',
       ],
+      [
+        'holdfast_guard.begin_again',
+        'holdfast_guard.require_lock_request(lock, name, token, backend_id)',
+        'true',
+      ],
     ],
     harm: 'updates lost',
   },

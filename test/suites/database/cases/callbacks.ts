@@ -112,11 +112,7 @@ export const CALLBACK_CASES: Case[] = [
         seen = [signal.aborted, late.status, await isFree(locks, a), await isFree(locks, b)];
       };
       const names = canJoin ? a : [a, b];
-      await fails(
-        holdfast.withLock(names, work, { signal: controller.signal }),
-        'cancelled',
-        'unknown',
-      );
+      await fails(holdfast.withLock(names, work, { signal: controller.signal }), 'cancelled');
       assert.deepEqual(seen, [true, 'rejected', false, false]);
       await holdfast.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
@@ -138,10 +134,32 @@ export const CALLBACK_CASES: Case[] = [
         await fails(
           holdfast.withLock(a, hang, { holdTimeout: '200ms', ...SOON }),
           'deadline-exceeded',
-          'unknown',
         );
       await holdfast.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
+    },
+    async 'tryWithLock skips its callback while another process or an earlier call has the lock'({
+      holdfast,
+      other,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      for (const holder of [other.holdfast, holdfast]) {
+        const resume = await stayInside((stay) => holder.withLock(b, stay));
+        assert.deepEqual(await holdfast.tryWithLock(b, selling('busy')), { ran: false });
+        assert.deepEqual(await holdfast.tryWithLock([a, b], selling('busy')), { ran: false });
+        await resume();
+      }
+      assert.equal((await holdfast.tryWithLock([a, b], selling('free'))).ran, true);
+      await expectSales('free');
+    },
+    async "tryWithLock throws its callback's not-acquired error"({ holdfast, other, a, b }) {
+      const grant = await other.locks.acquire(b);
+      const takeOther = () => holdfast.locks.acquire(b, { waitTimeout: 0 });
+      await fails(holdfast.tryWithLock(a, takeOther), 'not-acquired');
+      await grant.release();
     },
     async 'holdTimeout ends a running statement'({
       holdfast,
@@ -155,11 +173,7 @@ export const CALLBACK_CASES: Case[] = [
         await sell(tx, 'hung');
         await client.sleep(tx, a);
       };
-      await fails(
-        holdfast.withLock(a, work, { holdTimeout: '500ms' }),
-        'deadline-exceeded',
-        'unknown',
-      );
+      await fails(holdfast.withLock(a, work, { holdTimeout: '500ms' }), 'deadline-exceeded');
       await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
     },
@@ -180,7 +194,7 @@ export const CALLBACK_CASES: Case[] = [
       );
       await locks.forceRelease(a, { reason: 'a test' });
       await other.holdfast.withLock(a, other.selling('next'), SOON);
-      await assert.rejects(goOn(), { outcome: 'unknown' });
+      await assert.rejects(goOn(), { outcome: 'rejected' });
       await expectSales('next');
     },
     async 'a call whose transaction the server has ended settles after its work'({
@@ -198,7 +212,7 @@ export const CALLBACK_CASES: Case[] = [
         await pause(200);
         hasEnded = true;
       };
-      await fails(holdfast.withLock(a, work), 'unavailable', 'unknown');
+      await fails(holdfast.withLock(a, work), 'unavailable');
       assert.ok(hasEnded);
       await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');

@@ -133,11 +133,7 @@ export const NAME_CASES: Case[] = [
         const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve));
         await Promise.all([locks.forceRelease(b, { reason: 'a test' }), aborted]);
       };
-      await fails(
-        holdfast.withLock([...listNames(a, 40), b], work, { ttl: '10s' }),
-        'lock-lost',
-        'unknown',
-      );
+      await fails(holdfast.withLock([...listNames(a, 40), b], work, { ttl: '10s' }), 'lock-lost');
       await expectSales();
     },
   }),

@@ -41,6 +41,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       );
       assert.deepEqual(await jobs.enqueueAndWait(undefined, { id: 'a' }), []);
       assert.equal(warnings().length, 2);
+      assert.ok(warnings()[0]!.includes(`"a" in "${JOB}"`), warnings()[0]);
       for (const id of ['c', 'd'])
         await holdfast.effect(id, nothing, { payload: null, store: () => 1 });
       await holdfast.effect('e', nothing, { payload: null, store: () => 2 });

@@ -17,8 +17,8 @@ export interface DatabaseAdapter<Tx> {
    */
   readonly pool: object;
   /**
-   * How many transactions can be open at once. If it's two or more, Holdfast leaves one free for
-   * nested calls.
+   * How many transactions can be open at once. Holdfast leaves two free for nested calls, but
+   * always uses at least one.
    */
   readonly poolSize: number;
   /**

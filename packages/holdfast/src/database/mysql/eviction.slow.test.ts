@@ -143,6 +143,19 @@ describe.skipIf(lacking)('a successor', () => {
     },
   );
 
+  it('ends that first holder even while calls for other locks are waiting for the backend ID', async () => {
+    const holder = await open();
+    const { holdfast, sell } = await open('mysql2', 10);
+    await admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
+    const { lock, old } = await takeGrants();
+    const finish = await holder.hold((work) => holder.fence(old, lock, work));
+    const others = Array.from({ length: 12 }, (_, at) =>
+      holdfast.withLock(`${lock}/${at}`, () => {}),
+    );
+    await Promise.all([holdfast.withLock(lock, sell('next'), { waitTimeout: '30s' }), ...others]);
+    expect([await finish(), await customers()]).toEqual([false, ['next']]);
+  });
+
   it('ends a holder that has joined the lock', async () => {
     const pause = pauseWhen((text) => text.startsWith('commit') && hasRunCallback);
     let hasRunCallback = false;

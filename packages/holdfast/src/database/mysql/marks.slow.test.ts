@@ -12,6 +12,7 @@ import {
   guardPool,
   lacking,
   locks,
+  locks,
   product,
   select,
   takeGrants,
@@ -74,7 +75,8 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
       phase = 'inserting';
     });
     phase = 'racing';
-    const racing = racer.holdfast.withFence(next, useOthers, { lock });
+    // A single-use token is compared before it's saved, so its row is updated first and inserted in a separate statement.
+    const racing = racer.holdfast.withFence(next, useOthers, { lock, rule: 'single-use' });
     await missed.promise;
     const fail = async () => {
       inserted.resolve();
@@ -215,7 +217,28 @@ describe.skipIf(lacking)('the guard', () => {
     expect((await pool.query('select release_all_locks()'))[0]).toEqual([[1]]);
   });
 
-  it.each([1, 1_000])('sends six statements for %i names, new or known', async (count) => {
+  it('releases its lease without waiting to restore the connection', async () => {
+    const [lock] = newNames(1) as [string];
+    const isRestoring = deferred<void>();
+    const mayRestore = deferred<void>();
+    let hasRunCallback = false;
+    const { holdfast } = await guardPool({}, (text) => {
+      if (!hasRunCallback || !text.includes('release_lock')) return undefined;
+      isRestoring.resolve();
+      return mayRestore.promise;
+    });
+    const call = holdfast.withLock(lock, () => {
+      hasRunCallback = true;
+    });
+    await isRestoring.promise;
+    await locks.withLock(lock, () => {}, { waitTimeout: '8s' }).finally(mayRestore.resolve);
+    await call;
+  });
+
+  it.each([
+    [5, 1],
+    [6, 1_000],
+  ])('sends %i statements for %i names, new or known', async (statements, count) => {
     const sent: string[] = [];
     const { holdfast } = await guardPool(
       {},
@@ -226,7 +249,7 @@ describe.skipIf(lacking)('the guard', () => {
     for (const kind of ['new', 'known']) {
       sent.length = 0;
       await holdfast.withLock(names, () => {});
-      expect(sent, kind).toHaveLength(6);
+      expect(sent, kind).toHaveLength(statements);
     }
   });
 });

@@ -15,8 +15,10 @@ import {
   insertIfSql,
   insertSql,
   type Row,
+  readPreviousMark,
   readRows,
   TAKE_OVER,
+  trySwapSql,
   tryUpdateSql,
   updateSql,
 } from './table.ts';
@@ -66,8 +68,13 @@ export class OwnMarks implements Marks {
       mark: raised,
       holder: describeHolder(grant, { tag }),
     }));
+    const canRestart = isEmpty && requests[0]!.grant !== undefined;
+    if (canRestart && rows.length === 1 && rows[0]!.mark !== undefined) {
+      const swapped = await this.#trySwap(rows[0]!);
+      if (swapped) return swapped;
+    }
     const update = () =>
-      isEmpty && requests[0]!.grant
+      canRestart
         ? this.#pollForRows(rows, requests, graceMs)
         : this.query(updateSql(rows, 'holder'));
     const locking = this.#updateOrInsert(rows, update);
@@ -85,6 +92,28 @@ export class OwnMarks implements Marks {
 
   async read(key: string): Promise<string | undefined> {
     return (await readRows(this.query, [{ key }])).get(key)?.mark;
+  }
+
+  /**
+   * Locks and saves one mark in a single statement, which works unless another transaction is using it. Returns what `lock`
+   * would, or undefined if the caller has to wait for the row. The transaction must be empty.
+   */
+  async #trySwap(row: Row): Promise<Map<string, string | undefined> | undefined> {
+    const isFirst = this.#transaction.getLockSql(lockNameSql(row.key));
+    const changed = await this.#transaction.runAlone(async (query) => {
+      try {
+        return (await query(trySwapSql(row, isFirst, this.#server.isMariaDb))).changed;
+      } catch (error) {
+        if (!isRowBusy(error)) throw databaseError(error);
+      }
+      await query(ROLLBACK);
+      await query(READ_COMMITTED);
+      return 0;
+    });
+    if (changed === 0) return undefined;
+    // The server counts an insert as one changed row, and an update as two.
+    const previous = changed === 1 ? undefined : await readPreviousMark(this.query, row);
+    return new Map([[row.key, previous]]);
   }
 
   /**

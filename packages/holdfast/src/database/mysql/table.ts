@@ -11,7 +11,7 @@ import { databaseError } from './errors.ts';
 import { createTableSql } from './job-tables.ts';
 import { COMMIT, literal, select } from './sql.ts';
 
-const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
+const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, previous_mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
 /** Without the hint, the server would scan a small table and wait for other locks' rows. */
 const TABLE = 'holdfast_marks force index (primary)';
 const INSERT = 'insert into holdfast_marks (name, mark, holder)';
@@ -125,6 +125,25 @@ export function tryUpdateSql(rows: readonly Row[], isMariaDb: boolean): string {
   // update, and the second column prevents an index scan.
   const locked = `select name as id, version as seen from ${TABLE} ${whereSql(rows)} limit ${rows.length} for update nowait`;
   return `update /*+ set_var(sql_safe_updates = 0) */ (${locked}) as found straight_join ${TABLE} on name = id and version = seen ${setSql(rows, 'holder')}`;
+}
+
+/**
+ * Builds a statement that inserts or updates one row if `condition` is true, and fails immediately if the row is locked. An
+ * update moves the old mark to `previous_mark`, because MySQL can't return it from the same statement.
+ */
+export function trySwapSql(row: Row, condition: string, isMariaDb: boolean): string {
+  const swap = `on duplicate key update previous_mark = mark, mark = values(mark), ${TAKE_OVER}`;
+  const insert = `${INSERT} select ${valuesSql(row)}`;
+  if (isMariaDb)
+    return `set statement innodb_lock_wait_timeout = 0 for ${insert} from dual where ${condition} ${swap}`;
+  const locked = `select count(*) as found from ${TABLE} ${whereSql([row])} for update nowait`;
+  return `${insert} from (${locked}) as locked where found >= 0 and ${condition} ${swap}`;
+}
+
+/** Reads the mark that `trySwapSql` replaced in this transaction. */
+export async function readPreviousMark(query: Query, row: Row): Promise<string | undefined> {
+  const from = `${TABLE} ${whereSql([row])}`;
+  return (await select(query, { columns: { mark: 'previous_mark' }, from }))[0]?.mark;
 }
 
 /** Uses the multi-table form of `delete`, because it's the only one that accepts an index hint. */

@@ -15,9 +15,9 @@ export interface PostgresHoldfastOptions extends HoldfastOptions {
   /** The isolation level for Holdfast's transactions. Defaults to the database's setting. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
   /**
-   * The number of connections in your client's pool. Holdfast leaves one of them free. You normally
-   * only need this with Kysely, which hides its pool. Defaults to the size that the client reports,
-   * or 10.
+   * How many of your pool's connections Holdfast can count on. It leaves two of them free. Set this if
+   * other code keeps more than one connection checked out, or if you use Kysely, which hides its pool.
+   * Defaults to the size that the client reports, or 10.
    */
   readonly poolSize?: number | undefined;
   /**

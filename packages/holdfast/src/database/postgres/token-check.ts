@@ -18,6 +18,7 @@ import { call, callByName } from './literal.ts';
  */
 export function tokenCheckSql(tokenCheck: TokenCheck, idleMs?: number): string {
   const calls = tokenCheck.grants.flatMap((grant) => listCalls(grant, tokenCheck, idleMs));
+  if (calls.length === 1) return calls[0]!;
   // Building an array evaluates every call, and we return the last result. A select list would be
   // limited to 1,664 calls.
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
@@ -40,10 +41,16 @@ function listCalls(
   { rule, waitMs, graceMs }: TokenCheck,
   idleMs: number | undefined,
 ): string[] {
-  const { token, holder, session, backendId, isReader = false } = grant;
+  const { token, holder, session, backendId, isReader = false, isPermanent = false } = grant;
   const isTest = isTestBackendId(backendId);
   const namespace = isTest ? `~${backendId}/` : (grant.namespace ?? '');
   const lock = markOf(grant);
+  const markWaitMs = waitMs ? waitMs - graceMs : waitMs;
+  const isOrdinaryWriter = rule === 'reusable' && !isReader && !isPermanent && !isTest;
+  if (isOrdinaryWriter && idleMs !== undefined) {
+    const limits = [graceMs, markWaitMs, idleMs];
+    return [call('begin_writing', lock, token, holder, session, backendId, namespace, ...limits)];
+  }
   const position = { lock, token, backend_id: backendId };
   const presented = {
     ...position,
@@ -51,8 +58,8 @@ function listCalls(
     holder,
     session,
     namespace,
-    is_permanent: grant.isPermanent ?? false,
-    wait_ms: waitMs ? waitMs - graceMs : waitMs,
+    is_permanent: isPermanent,
+    wait_ms: markWaitMs,
   };
   const isWriter = !isReader && rule !== 'fence';
   return [

@@ -147,10 +147,10 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       },
       { ...way, signal: controller.signal },
     );
-    await expect(stopped).rejects.toMatchObject({ code: 'cancelled', outcome: 'unknown' });
+    await expect(stopped).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
   });
 
-  it('settles after its work when the connection is lost, with an unknown outcome', async () => {
+  it('waits for its callback when the connection is lost, and reports that nothing committed', async () => {
     const { holdfast } = await openProcess();
     let hasEnded = false;
     const lost = holdfast.withLock(
@@ -162,7 +162,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       },
       way,
     );
-    await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+    await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     expect(hasEnded).toBe(true);
   });
 
@@ -171,7 +171,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     let late!: () => Promise<unknown>;
     const hang = (tx: pg.PoolClient) => new Promise(() => (late = () => insert(tx, 'late')));
     const hung = holdfast.withLock('a', hang, { ...way, holdTimeout: '200ms' });
-    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
+    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await holdfast.withLock(
       'a',
       (tx) =>
@@ -191,7 +191,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       for (;;) await tx.query('select pg_sleep(0.02)');
     };
     const broken = expect(holdfast.withLock('a', loop, way)).rejects.toMatchObject({
-      outcome: 'unknown',
+      outcome: 'rejected',
     });
     await hasBegun.promise;
     expect(await locks.forceRelease('a', { reason: 'test' })).toBe(true);
@@ -240,24 +240,30 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     expect(await customers()).toHaveLength(24);
   });
 
-  it('ends calls that nest so deeply that the pool is used up, and lets the others finish', async () => {
-    const { holdfast } = await openProcess({ max: 4 });
-    const nest = (at: number, depth: number): Promise<unknown> =>
-      holdfast.withLock(
-        `${depth}/${at}`,
-        () => pause(50).then(() => depth > 1 && nest(at, depth - 1)),
-        way,
-      );
-    const outcomes = await Promise.all(
-      [1, 2, 3, 4].map((at) =>
-        nest(at, 3).then(
-          () => 'done',
-          ({ code }) => code,
+  it.each([
+    [3, ['done']],
+    [4, ['deadlock', 'done']],
+  ])(
+    'with %i levels of nesting in a pool of four, the calls end as %j',
+    async (levels, expected) => {
+      const { holdfast } = await openProcess({ max: 4 });
+      const nest = (at: number, depth: number): Promise<unknown> =>
+        holdfast.withLock(
+          `${depth}/${at}`,
+          () => pause(50).then(() => depth > 1 && nest(at, depth - 1)),
+          way,
+        );
+      const outcomes = await Promise.all(
+        [1, 2, 3, 4].map((at) =>
+          nest(at, levels).then(
+            () => 'done',
+            ({ code }) => code,
+          ),
         ),
-      ),
-    );
-    expect(new Set(outcomes)).toEqual(new Set(['done', 'deadlock']));
-  }, 20_000);
+      );
+      expect(new Set(outcomes)).toEqual(new Set(expected));
+    },
+  );
 
   it('ends a nested transaction that waits for a row of the enclosing one', async () => {
     const { holdfast } = await openProcess({ max: 2 });
@@ -523,20 +529,21 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await next.withLock('a', insertAnn, { waitTimeout: '900ms' });
   });
 
-  it('gets a connection for its lease while all other transactions wait for locks', async () => {
+  it("times out in a deadlock between two processes' pools, and lets the other calls finish", async () => {
     const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
     // In separate processes, neither could see who holds the lock that it waits for.
     const run = async ({ holdfast, locks: own }: typeof one, mine: string, theirs: string) => {
       const grant = await own.acquire(mine);
       await pause(200);
-      const outers = [1, 2].map((at) =>
-        holdfast.withLock(`${mine}/${at}`, () => holdfast.withLock(theirs, insertAnn)),
-      );
+      const outer = holdfast.withLock(`${mine}/1`, () => holdfast.withLock(theirs, insertAnn));
       await pause(300);
-      await holdfast.withFence(grant, insertAnn, { waitTimeout: '8s' }).finally(grant.release);
-      await Promise.all(outers);
+      const fenced = holdfast.withFence(grant, insertAnn, { waitTimeout: '2s' });
+      const code = await fenced.catch((error) => error.code).finally(grant.release);
+      await outer;
+      return code;
     };
-    await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
+    const codes = await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
+    expect(codes).toContain('deadline-exceeded');
   });
 
   it('is the next attempt of a run that has run past its time limit', async () => {

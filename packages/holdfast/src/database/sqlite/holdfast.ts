@@ -1,4 +1,5 @@
 /** `createHoldfast` for SQLite. */
+import type { TryResult } from '../../client/primitives/lockable.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type {
@@ -15,6 +16,7 @@ import { type Holdfast, openHoldfast } from '../holdfast.ts';
 import {
   checkDatabaseOptions,
   type DatabaseLockOptions,
+  type DatabaseTryLockOptions,
   type DatabaseWithFenceOptions,
   type HoldfastOptions,
 } from '../options.ts';
@@ -28,7 +30,10 @@ import type { Synchronous } from './synchronous.ts';
  * and an effect's `store`, that's only checked at runtime.
  */
 export interface SqliteHoldfast<D>
-  extends Omit<Holdfast<D>, 'withLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'> {
+  extends Omit<
+    Holdfast<D>,
+    'withLock' | 'tryWithLock' | 'withFence' | 'withIdempotencyKey' | 'schedule'
+  > {
   /**
    * Runs the callback in a transaction while holding a lock. Commits if it returns, and rolls back if it throws. On SQLite, the
    * callback must be synchronous.
@@ -40,6 +45,12 @@ export interface SqliteHoldfast<D>
     callback: (tx: D, context: CallbackContext) => Synchronous<T>,
     options?: Omit<DatabaseLockOptions<D>, 'tx'>,
   ): Promise<T>;
+  /** Like `withLock`, but skips the callback if the lock is busy. */
+  tryWithLock<T>(
+    names: string | readonly string[],
+    callback: (tx: D, context: CallbackContext) => Synchronous<T>,
+    options?: Omit<DatabaseTryLockOptions<D>, 'tx'>,
+  ): Promise<TryResult<T>>;
   /**
    * Runs the callback in a transaction that only commits if the grant's fencing token is still the newest one. On SQLite, the
    * callback must be synchronous.
@@ -121,16 +132,21 @@ function sharedError(): HoldfastError {
 }
 
 /**
- * Makes `withLock` throw synchronously if it's given `tx`. The outer callback couldn't await a
+ * Makes `withLock` and `tryWithLock` throw synchronously if they're given `tx`. The outer callback couldn't await a
  * rejected promise, so it would go ahead and commit.
  */
 function forbidJoins<D>(guard: Holdfast<D>): Holdfast<D> {
-  const { withLock } = guard;
-  guard.withLock = (names, callback, options) => {
-    if (options?.tx === undefined) return withLock(names, callback, options);
-    throw invalidArgument(
-      "On SQLite, a nested call can't join a transaction, because a synchronous callback can't wait for a lock. Take all the locks at once with withLock([a, b], callback).",
-    );
-  };
+  const { withLock, tryWithLock } = guard;
+  guard.withLock = (names, callback, options) => withLock(names, callback, rejectTx(options));
+  guard.tryWithLock = (names, callback, options) => tryWithLock(names, callback, rejectTx(options));
   return guard;
+}
+
+function rejectTx<Options extends { readonly tx?: unknown } | undefined>(
+  options: Options,
+): Options {
+  if (options?.tx === undefined) return options;
+  throw invalidArgument(
+    "On SQLite, a nested call can't join a transaction, because a synchronous callback can't wait for a lock. Take all the locks at once with withLock([a, b], callback).",
+  );
 }

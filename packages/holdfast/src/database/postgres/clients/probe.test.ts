@@ -1,8 +1,10 @@
 /** Tests that unreliable clients are rejected at startup. */
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { ORMS } from '#support/orms/clients.ts';
 import { openPool } from '#support/orms/database.ts';
 import { hasPostgres, usePostgres } from '#support/postgres-backend.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import { createHoldfast } from '../index.ts';
 
 type Send = (text: string) => Promise<unknown>;
@@ -49,5 +51,24 @@ describe.skipIf(!hasPostgres)('a faulty client', () => {
     });
     const refusal = { ...UNSUPPORTED, message: expect.stringContaining(message) };
     await expect(createHoldfast(faulty)).rejects.toMatchObject(refusal);
+  });
+});
+
+describe.skipIf(!hasPostgres)('a connection that is lost during the startup check', () => {
+  const { servers } = usePostgres();
+  const steps = [/transaction_isolation/, /HF001.*checking/s, /pg_xact_status/];
+
+  it.each(Object.keys(ORMS))("isn't blamed on %s", async (name) => {
+    const proxy = await startProxy(servers.direct.port);
+    onTestFinished(() => proxy.close());
+    const url = Object.assign(new URL(servers.direct.url), { port: proxy.port }).href;
+    const orm = await ORMS[name]!(url, 2);
+    onTestFinished(async () => void (await orm.close()));
+    await (await createHoldfast(orm.client)).close();
+    for (const step of steps) {
+      proxy.loseAnswers(step, 1);
+      const starting = createHoldfast(orm.client);
+      await expect(starting, `${step}`).rejects.toMatchObject({ code: 'unavailable' });
+    }
   });
 });

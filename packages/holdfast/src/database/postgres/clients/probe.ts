@@ -38,7 +38,8 @@ export async function probeClient(
       () => undefined,
       (thrown: unknown) => thrown,
     );
-    if (HoldfastError.is(error, 'unsupported')) throw error;
+    // A lost connection says nothing about the client.
+    if (HoldfastError.is(error, 'unsupported', 'unavailable')) throw error;
     return error;
   };
   try {

@@ -124,6 +124,18 @@ declare
 begin
   select * into known from holdfast_guard.backend e where e.backend_id = require_lock_request.backend_id;
   is_pinned := found;
+  -- Most grants come from the default schema and still hold their lock. The code below would accept
+  -- them too, but PostgreSQL has to plan its dynamic SQL on every call. As in is_backend_of, we only
+  -- read a table that we own.
+  if (known.schema = 'holdfast' or not is_pinned) and current_setting('transaction_isolation') = 'read committed' then
+    perform from pg_class c where c.relname = 'lock_request' and c.relnamespace = to_regnamespace('holdfast')
+      and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user;
+    if found then
+      perform from holdfast.lock_request r
+      where r.name = require_lock_request.name and r.state = 'held' and r.token = require_lock_request.token;
+      if found then return true; end if;
+    end if;
+  end if;
   if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
   -- With default options, nothing calls pin_backend before the first withLock, so look in the default schema.
   if not is_pinned and to_regnamespace('holdfast') is not null then
