@@ -248,7 +248,11 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     const { holdfast } = await openTwo(context, 'Redis');
     let held = 0;
     let heldMax = 0;
-    const counter = { fence: async () => void (heldMax = Math.max(heldMax, ++held)) };
+    const counter = {
+      async fence() {
+        heldMax = Math.max(heldMax, ++held);
+      },
+    };
     const guards = [counter, holdfast];
     await holdfast.withLock('import', () =>
       Promise.all(times(200, (at) => holdfast.withLock(`rows/${at}`, () => held--, { guards }))),

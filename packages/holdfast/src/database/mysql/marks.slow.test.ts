@@ -12,7 +12,6 @@ import {
   guardPool,
   lacking,
   locks,
-  locks,
   product,
   select,
   takeGrants,
