@@ -66,7 +66,7 @@ async function start(starting: Promise<{ url: string; stop(): Promise<unknown> }
 async function openPostgres(locks: string | undefined): Promise<Shop> {
   const pool = openPool(await start(startPostgres()));
   await pool.query('create table sales (id int primary key)');
-  const holdfast = await onPostgres(pool, { locks });
+  const holdfast = await onPostgres(pool, { locks, log: () => {} });
   onTestFinished(() => holdfast.close().then(() => pool.end()));
   return {
     holdfast,
@@ -79,7 +79,7 @@ async function openPostgres(locks: string | undefined): Promise<Shop> {
 async function openMysql(product: 'MariaDB' | 'MySQL'): Promise<Shop> {
   const pool = mysql.createPool(await start(startMysql(product)));
   await pool.query('create table sales (id int primary key)');
-  const holdfast = await onMysql(pool, { locks: await start(startRedis()) });
+  const holdfast = await onMysql(pool, { locks: await start(startRedis()), log: () => {} });
   onTestFinished(() => holdfast.close().then(() => pool.end()));
   return {
     holdfast,
@@ -93,7 +93,7 @@ async function openMysql(product: 'MariaDB' | 'MySQL'): Promise<Shop> {
 async function openMongo(): Promise<Shop> {
   const client = new MongoClient(await start(startMongo()));
   const sales = await client.db().createCollection('sales');
-  const holdfast = await onMongo(client.db(), { locks: await start(startRedis()) });
+  const holdfast = await onMongo(client.db(), { locks: await start(startRedis()), log: () => {} });
   onTestFinished(() => holdfast.close().then(() => client.close()));
   return {
     holdfast,
