@@ -38,6 +38,10 @@ export class OnDemandBackend implements Backend {
   readonly followRecords: Backend['followRecords'] = (...args) =>
     this.#follow((backend) => backend.followRecords(...args));
 
+  get isOpen(): boolean {
+    return this.#opened !== undefined;
+  }
+
   disconnect(): void {
     this.#opened?.disconnect?.();
   }

@@ -54,6 +54,7 @@ interface PendingRecord {
 
 export class RejectionReporter {
   readonly #context: ReporterContext;
+  readonly #canRecord: () => Promise<boolean>;
   readonly #closed = new AbortController();
   readonly #records = new Map<string, PendingRecord>();
   readonly #unsent = new Set<PendingRecord>();
@@ -65,8 +66,10 @@ export class RejectionReporter {
   #reporterId = '';
   #sending: Promise<void> | undefined;
 
-  constructor(context: ReporterContext) {
+  /** Rejections are dropped while `canRecord` returns false. */
+  constructor(context: ReporterContext, canRecord = async () => true) {
     this.#context = context;
+    this.#canRecord = canRecord;
   }
 
   report(rejection: Rejection): void {
@@ -159,6 +162,7 @@ export class RejectionReporter {
 
   async #write(records: readonly PendingRecord[], signal: AbortSignal): Promise<void> {
     const { sessions, namespace } = this.#context;
+    if (!(await abortable(this.#canRecord(), signal))) return;
     await abortable(this.#findNewerHolders(records.slice(-RECORDS_MAX)), signal);
     this.#session ??= await sessions.openUnrenewed(RECORD_LIFE_MS, signal);
     this.#reporterId ||= this.#session.id;
