@@ -441,6 +441,11 @@ export interface Page<T> {
   readonly epoch: string;
   readonly items: readonly T[];
   readonly hasMore: boolean;
+  /**
+   * Describes any locks that a prefix query can't list, such as PostgreSQL transaction locks with
+   * very long names. Each entry is a clause for people to read, and every page repeats them.
+   */
+  readonly unlisted?: readonly string[];
 }
 
 /** @beta */

@@ -14,10 +14,11 @@ import {
 } from '#support/postgres-backend.ts';
 import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
-import { systemClock } from '../../base/node/system.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';
 import { consoleHandler } from '../../http/index.ts';
 import { CONSOLE_HEADER } from '../../operator/console/protocol.ts';
+import { TransactionLabel } from '../../postgres/transaction-label.ts';
 import type { RequestOperation } from '../contract.ts';
 import { open } from './open.ts';
 
@@ -52,10 +53,13 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   async function hold(name = `name/${++count}`, url = servers.direct.url) {
     const tx = await connectPg(url);
+    const backendId = (await sql('select backend_id from holdfast.meta')).trim();
+    const label = new TransactionLabel(systemRandom).extend([name], { holder: 'web-1', backendId });
     const take = async () => {
       await tx.query('begin');
-      const { rows } = await tx.query('select holdfast.hold_names(array[$1], 100, $2)', [
+      const { rows } = await tx.query('select holdfast.hold_names(array[$1], $2, 100, $3)', [
         name,
+        label,
         IDLE_MS,
       ]);
       expect(rows[0].hold_names).not.toBeNull();
@@ -135,7 +139,9 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     const readers = Promise.all([lock.acquire('read'), lock.acquire('read')]);
     await expect.poll(() => statesOf(name)).toBe('waiting waiting');
     await tx.query('commit');
-    const { rows } = await tx.query('select holdfast.hold_names(array[$1], 100, 1000)', [name]);
+    const { rows } = await tx.query(`select holdfast.hold_names(array[$1], '{}', 100, 1000)`, [
+      name,
+    ]);
     expect(rows).toEqual([{ hold_names: null }]);
     await within(readers, 'the grants');
   });
@@ -223,9 +229,9 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
   });
 
   test('is shown by inspect and in errors, and forceRelease ends it', async () => {
-    const { name, tx } = await hold(undefined, `${servers.direct.url}?application_name=billing`);
+    const { name, tx } = await hold();
     const client = await startClient(servers.direct.url);
-    const holder = expect.stringMatching(/a transaction \(backend \d+, billing, 127.0.0.1\)/);
+    const holder = expect.stringContaining('web-1');
     expect((await client.inspect(name)).holders).toMatchObject([
       { token: 0, holder, heldSinceMs: expect.any(Number) },
     ]);
@@ -243,10 +249,12 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     const run = async (...args: string[]) =>
       await runCommand(await loadProgram(args), [...args, '--url', servers.pooled.url]);
     const { name } = await hold('shown/a');
-    expect((await run('lock', 'who', name)).out).toMatch(/holds +- +\S+ +a transaction/);
+    expect((await run('lock', 'who', name)).out).toMatch(
+      /holds +- +\S+ +web-1 \(transaction, backend-\d+\)/,
+    );
     const waiting = (await startWaiter()).acquire(name);
     await expect.poll(() => statesOf(name)).toBe('waiting');
-    expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +a transaction .* 1\n/);
+    expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +web-1 +1\n/);
     expect(await run('lock', 'break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
     await within(waiting, 'the grant');
   });

@@ -23,6 +23,15 @@ export async function readLocks(locks: LockClient, prefix: string): Promise<Queu
   return found.sort((a, b) => compareText(displayName(a.name), displayName(b.name)));
 }
 
+/**
+ * Describes the locks that `readLocks` can't list, which only happens on PostgreSQL. Their names
+ * are unknown, so they could match any prefix.
+ */
+export async function readUnlisted(locks: LockClient): Promise<readonly string[]> {
+  if (locks.backend.properties.name !== 'postgres') return [];
+  return (await readQueues(locks, { prefix: '', limit: 1 })).unlisted ?? [];
+}
+
 /** Returns a list, because a group may have the same name as a lock. */
 export function readLocksNamed(locks: LockClient, name: string): Promise<Queue[]> {
   return readWithGroups(name, async (one) => (await readQueues(locks, { exactly: [one] })).items);

@@ -7,7 +7,7 @@ import {
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
 import { print, printMessage } from '../output.ts';
-import { readLocks, table, toJson } from './list-locks.ts';
+import { readLocks, readUnlisted, table, toJson } from './list-locks.ts';
 import { searchLocks } from './search.ts';
 
 export const command = new Command('ls')
@@ -19,7 +19,11 @@ export const command = new Command('ls')
   .option('--json', 'Output JSON, such as [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
   .option(...URL_OPTION)
   .handle(async ({ prefix = '', ...values }) => {
-    const { queues, place } = await searchLocks(values, (locks) => readLocks(locks, prefix));
+    const unlisted: string[] = [];
+    const { queues, place } = await searchLocks(values, async (locks) => {
+      unlisted.push(...(await readUnlisted(locks)));
+      return await readLocks(locks, prefix);
+    });
     if (values.json) print(JSON.stringify(queues.map(toJson)));
     else if (queues.length > 0) {
       const rows = queues.map((queue) => [
@@ -30,6 +34,8 @@ export const command = new Command('ls')
         String(queue.waiters.length),
       ]);
       print(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
-    } else printMessage(`holdfast: No matching locks are held in ${place}.`);
+    } else if (unlisted.length === 0)
+      printMessage(`holdfast: No matching locks are held in ${place}.`);
+    for (const text of unlisted) printMessage(`holdfast: This list is incomplete: ${text}.`);
     return 0;
   });

@@ -39,11 +39,12 @@ Exits with ${EXIT.free} if the lock isn't held.`)
 function row(state: string, lockRequest: LockRequest): string[] {
   const atMs = lockRequest.heldSinceMs ?? lockRequest.sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
+  const transaction = lockRequest.token === 0 ? ` (transaction, ${lockRequest.session})` : '';
   return [
     state,
     displayToken(lockRequest),
     since,
-    requesterName(lockRequest),
+    requesterName(lockRequest) + transaction,
     lockRequest.value ?? '',
   ];
 }

@@ -40,7 +40,7 @@ export function displayName(queueName: string): string {
 }
 
 /** Falls back to the value or session, because native etcd clients don't send a holder name. */
-export function requesterName({ holder, host, pid, value, session }: LockRequest): string {
+export function requesterName({ holder, host, pid, value, session }: Partial<LockRequest>): string {
   if (holder === undefined) return value || `session ${session}`;
   return !host || !pid || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
 }

@@ -6,9 +6,12 @@
  */
 
 import type { BackendLocation } from '../../backend/contract.ts';
+import type { Random } from '../../base/random.ts';
 import type { ClientContext } from '../../client/context.ts';
+import { requesterName } from '../../client/report/describe-queue.ts';
 import { asActivity } from '../../client/session/activity.ts';
 import { SERVER_ID } from '../../postgres/facts.ts';
+import { TransactionLabel } from '../../postgres/transaction-label.ts';
 import type { TransactionLocks } from '../dialect.ts';
 import type { Plan } from '../transaction.ts';
 import type { ResultText } from './gate.ts';
@@ -17,6 +20,9 @@ import { call, literal } from './literal.ts';
 export class PostgresLocks implements TransactionLocks {
   readonly #context: ClientContext;
   readonly #evaluate: (expression: string) => Promise<ResultText>;
+  readonly #holder: string;
+  /** A fork, because the system's generator is too slow to call for every transaction. */
+  readonly #random: Random;
   /** All calls share a single lookup of the backend. */
   #locating: Promise<unknown> | undefined;
   #backend: BackendLocation | undefined;
@@ -24,6 +30,8 @@ export class PostgresLocks implements TransactionLocks {
   constructor(context: ClientContext, evaluate: (expression: string) => Promise<ResultText>) {
     this.#context = context;
     this.#evaluate = evaluate;
+    this.#random = context.random.fork();
+    this.#holder = requesterName(context.identity);
   }
 
   get backendId(): string | undefined {
@@ -50,12 +58,22 @@ export class PostgresLocks implements TransactionLocks {
     this.#locating = undefined;
   }
 
+  /** Each transaction needs its own label, which its joined calls share. */
+  createLabel(): TransactionLabel {
+    return new TransactionLabel(this.#random);
+  }
+
   /** Returns a SQL expression that takes all the locks or none. It's null in the latter case. */
-  holdSql({ names, waitMs }: NonNullable<Plan['hold']>, idleMs: number): string {
+  holdSql(
+    { names, waitMs }: NonNullable<Plan['hold']>,
+    label: TransactionLabel,
+    idleMs: number,
+  ): string {
     if (!this.#backend) return 'null::text';
-    const { schema } = this.#backend;
+    const { schema, backendId } = this.#backend;
+    const keys = label.extend(names, { holder: this.#holder, backendId });
     const list = literal(names);
-    return `holdfast_guard.hold(${list}, '${schema}', "${schema}".hold_names(${list}, ${Math.ceil(waitMs)}, ${idleMs}), ${idleMs})`;
+    return `holdfast_guard.hold(${list}, '${schema}', "${schema}".hold_names(${list}, '{${keys}}', ${Math.ceil(waitMs)}, ${idleMs}), ${idleMs})`;
   }
 
   async #pin(): Promise<void> {

@@ -58,39 +58,51 @@ begin
     'hasMore', cardinality(items) > size);
 end $$;
 
-create function holdfast.read_queue(queue text, has_waiters boolean) returns jsonb language plpgsql stable
+-- If the caller already knows which transaction holds the lock, it passes that as `known_holder`.
+create function holdfast.read_queue(queue text, has_waiters boolean, known_holder jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
   holders jsonb := holdfast.read_lock_requests(queue, 'held', true);
 begin
-  if holders = '[]' then holders := holdfast.read_transaction(queue); end if;
+  if holders = '[]' then holders := coalesce(holders || known_holder, holdfast.read_transaction(queue)); end if;
   return jsonb_build_object('name', queue, 'holders', holders,
     'waiters', case when has_waiters then holdfast.read_lock_requests(queue, 'waiting', false) else '[]' end);
 end $$;
 
--- For a transaction lock, PostgreSQL only knows a hash of the name. A prefix query therefore lists
--- such a lock only if a request is waiting for it.
+-- A prefix query finds a transaction lock if its name is in the transaction's label, or if a request
+-- is waiting for it. The page's `unlisted` field says which locks may be missing.
 create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 declare
   prefix text collate "C" := query ->> 'prefix';
+  first_name text collate "C" := greatest(prefix, query ->> 'after' || chr(1));
   names text[];
+  -- Maps the names of transaction locks to their holders.
+  labeled jsonb;
+  unlisted jsonb;
 begin
   if prefix is null then
     names := array(select queue from jsonb_array_elements_text(query -> 'exactly') queue
       where exists (select from holdfast.lock_request where name = queue and state >= 'held' offset 0)
         or holdfast.read_transaction(queue) <> '[]');
   else
-    names := array(select distinct name from holdfast.lock_request
-      where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state >= 'held'
+    with held as materialized (select * from holdfast.list_transactions(prefix))
+    select (select jsonb_object_agg(name, holder) from held, unnest(held.names) name),
+      (select jsonb_agg(held.unlisted) from held where held.unlisted is not null)
+    into labeled, unlisted;
+    names := array(
+      (select distinct name from holdfast.lock_request
+        where name >= first_name and name < holdfast.prefix_end(prefix) and state >= 'held'
+        order by name limit (query ->> 'limit')::bigint + 1)
+      union select name from jsonb_object_keys(labeled) name where name >= first_name and starts_with(name, prefix)
       order by name limit (query ->> 'limit')::bigint + 1);
   end if;
   -- Filter again, because a transaction may have finished since we selected its lock name.
   return holdfast.page(array(select item
-    from (select name, holdfast.read_queue(name, query -> 'needsWaiters' is distinct from 'false') item
+    from (select name, holdfast.read_queue(name, query -> 'needsWaiters' is distinct from 'false', labeled -> name) item
       from unnest(names) name offset 0) listed
     where item -> 'holders' <> '[]' or exists (select from holdfast.lock_request c where c.name = listed.name and state = 'waiting' offset 0)
-  ), query);
+  ), query) || jsonb_strip_nulls(jsonb_build_object('unlisted', unlisted));
 end $$;
 
 create function holdfast.read_records(query jsonb) returns jsonb language plpgsql stable

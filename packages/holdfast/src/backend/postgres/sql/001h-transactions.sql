@@ -8,8 +8,9 @@ $$;
 
 -- Locks the names for the calling transaction, in the given order, and returns the backend ID. It
 -- doesn't write anything. If any name has lock requests, or the names can't all be locked within
--- `wait_ms`, it returns null and keeps nothing locked.
-create function holdfast.hold_names(queues text[], wait_ms integer, idle_ms integer) returns text language plpgsql
+-- `wait_ms`, it returns null and keeps nothing locked. `label` is a flat list of
+-- two-part advisory lock keys that describe the locks to operators (see `read_label`).
+create function holdfast.hold_names(queues text[], label integer[], wait_ms integer, idle_ms integer) returns text language plpgsql
 set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 declare
   queue text;
@@ -17,6 +18,7 @@ declare
   usual_wait text;
   found_backend_id text;
   ignored text;
+  is_taken boolean;
 begin
   -- On a standby, or with isolation stricter than read committed, we could miss new lock requests.
   if current_setting('transaction_isolation') <> 'read committed' or pg_is_in_recovery() then return null; end if;
@@ -40,6 +42,9 @@ begin
   -- This lock's only purpose is to expose `idle_ms` in pg_locks, which tells waiters how long this
   -- transaction is allowed to stall. See `end_if_stalled`.
   if idle_ms > 0 then ignored := pg_try_advisory_xact_lock_shared(1215, idle_ms); end if;
+  for at in 1 .. cardinality(label) by 2 loop
+    is_taken := pg_try_advisory_xact_lock_shared(label[at], label[at + 1]);
+  end loop;
   return found_backend_id;
 exception when lock_not_available then
   -- Rolling back the subtransaction releases the advisory locks.

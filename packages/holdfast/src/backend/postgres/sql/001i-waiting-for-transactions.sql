@@ -40,10 +40,27 @@ begin
       lateral (select since from holdfast.lock_request where name = queue and state = 'waiting' order by token limit 1) head);
 end $$;
 
--- Finds the transaction that holds a lock, if any. `id` distinguishes it from later transactions on
--- the same connection.
-create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval) language plpgsql
+-- Returns a number that distinguishes a transaction from later ones on the same connection.
+create function holdfast.transaction_id(pid int, virtual_id text) returns int language sql immutable
 set search_path = pg_catalog, pg_temp as $$
+  select hashtext(pid || '/' || virtual_id) & 536870911
+$$;
+
+-- Describes a transaction as a lock's holder, with token 0 and its ID as the generation. `holder` is
+-- null if the transaction uses another schema's backend, so we describe its connection instead.
+-- PostgreSQL hides a transaction's start time from roles that may not see its activity.
+create function holdfast.transaction_holder(server_pid int, id int, holder text) returns jsonb language sql
+set search_path = pg_catalog, pg_temp as $$
+  select jsonb_strip_nulls(jsonb_build_object('token', 0, 'generation', id, 'mode', 'exclusive',
+    'session', 'backend-' || server_pid, 'sinceMs', holdfast.ms(xact_start), 'heldSinceMs', holdfast.ms(xact_start),
+    'holder', coalesce(holder,
+      format('a transaction (%s)', concat_ws(', ', 'backend ' || server_pid, nullif(application_name, ''), host(client_addr))))))
+  from (select) one left join pg_stat_get_activity(server_pid) on true
+$$;
+
+-- Finds the transaction that holds a lock, if any.
+create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval, out label_keys bigint[])
+language plpgsql set search_path = pg_catalog, pg_temp as $$
 declare
   key bigint := holdfast.advisory_key(queue);
 begin
@@ -51,24 +68,21 @@ begin
   if pg_try_advisory_xact_lock_shared(key) then return; end if;
   with advisory as materialized (select l.* from pg_locks l where locktype = 'advisory' and granted
     and database = (select oid from pg_database where datname = current_database()))
-  select held.pid, hashtext(held.pid || '/' || held.virtualtransaction) & 536870911,
-    (select max(objid::bigint) * interval '1 ms' from advisory a where a.pid = held.pid and objsubid = 2 and classid = 1215)
-  into pid, id, idle_limit
+  select held.pid, holdfast.transaction_id(held.pid, held.virtualtransaction),
+    (select max(objid::bigint) * interval '1 ms' from advisory a where a.pid = held.pid and objsubid = 2 and classid = 1215),
+    array(select classid::bigint << 32 | objid::bigint from advisory a where a.pid = held.pid and objsubid = 2 and mode = 'ShareLock')
+  into pid, id, idle_limit, label_keys
   from advisory held where objsubid = 1 and mode = 'ExclusiveLock' and (classid::bigint << 32 | objid::bigint) = key;
 end $$;
 
--- Returns the transaction that holds a lock as a holder list, with token 0 and its ID as the
--- generation.
+-- Returns the transaction that holds a lock as a holder list.
 create function holdfast.read_transaction(queue text) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   held record := holdfast.find_transaction(queue);
 begin
   if held.pid is null then return '[]'; end if;
-  return to_jsonb(array(select jsonb_strip_nulls(jsonb_build_object('token', 0, 'generation', held.id, 'mode', 'exclusive',
-    'session', 'backend-' || pid, 'heldSinceMs', holdfast.ms(xact_start),
-    'holder', format('a transaction (%s)', concat_ws(', ', 'backend ' || pid, nullif(application_name, ''), host(client_addr)))))
-    from pg_stat_get_activity(held.pid)));
+  return jsonb_build_array(holdfast.transaction_holder(held.pid, held.id, (holdfast.read_label(held.label_keys)).holder));
 end $$;
 
 create function holdfast.break_transaction(hold jsonb) returns boolean language plpgsql
