@@ -28,6 +28,7 @@ import type { Backend } from '../../holdfast/src/backend/contract.ts';
 import { openMemoryBackend } from '../../holdfast/src/backend/memory.ts';
 import { connect, type LockClient } from '../../holdfast/src/client/client.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
+import { HoldfastError } from '../../holdfast/src/model/errors.ts';
 import { consoleSite } from '../../holdfast/src/operator/console/site.ts';
 import { findStores } from '../../holdfast/src/operator/stores.ts';
 
@@ -135,6 +136,23 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await row.locator('.ttl.well').waitFor();
     await grant.release();
     await row.waitFor({ state: 'detached' });
+  });
+
+  test("says what it couldn't read or list, instead of showing a zero", async () => {
+    const queues = site.backend.queues.bind(site.backend);
+    site.backend.queues = async (query) => ({
+      ...(await queues(query)),
+      unlisted: ['api-8 holds 1 lock'],
+    });
+    site.backend.records = () =>
+      Promise.reject(new HoldfastError('permission-denied', 'No access.'));
+    const page = await open();
+    await page.getByRole('link', { name: 'Unknown Schedules' }).waitFor();
+    await page.getByRole('link', { name: 'Unknown Writes rejected' }).click();
+    await page.getByText("Some or all of the rejected writes couldn't be read.").waitFor();
+    await page.getByRole('link', { name: 'Locks', exact: true }).click();
+    await page.getByText('Some locks are missing: api-8 holds 1 lock.').waitFor();
+    await page.getByText('None of the listed locks match.').waitFor();
   });
 
   test('shows which replica of a distribution holds a name, and which one waits for it', async () => {

@@ -278,7 +278,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     holdfast.schedule('billing', '0 2 1 * *', () => fail('no paper'));
     await click('link', 'Schedules');
     await page.locator('a.row', { hasText: 'billing' }).click();
-    await page.getByText("This schedule hasn't run yet.").waitFor();
+    await page.getByText("This schedule hasn't run yet").waitFor();
     await click('button', 'Run now');
     await click('button', 'Confirm');
     await page.locator('.row', { hasText: 'no paper' }).getByText('failed').waitFor();

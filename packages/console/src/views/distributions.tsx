@@ -4,6 +4,7 @@ import type { JSX } from 'preact';
 import { listReplicas, type Replica } from '../distributions.ts';
 import { type Column, Search, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
+import { explainEmpty } from './caveats.tsx';
 import { LocksHeading } from './headings.tsx';
 
 const NAMES_SHOWN = 8;
@@ -48,7 +49,7 @@ export function Distributions(): JSX.Element {
         columns={columns}
         rows={replicas}
         id={({ id }) => id}
-        empty={queues ? nothing : 'Loading…'}
+        empty={explainEmpty('locks') ?? (queues ? nothing : 'Loading…')}
       />
     </>
   );

@@ -10,7 +10,8 @@ import {
 } from '../../../holdfast/src/client/report/describe-queue.ts';
 import { linkTo } from '../navigation.ts';
 import { type Column, HeldFor, HolderTtl, Search, Table } from '../parts.tsx';
-import { survey, surveyedMs } from '../survey.ts';
+import { failure, survey, surveyedMs } from '../survey.ts';
+import { explainEmpty, UncountedWaiters, UnlistedLocks } from './caveats.tsx';
 import { LocksHeading } from './headings.tsx';
 
 export function Locks(): JSX.Element {
@@ -24,6 +25,7 @@ export function Locks(): JSX.Element {
   return (
     <>
       <LocksHeading />
+      <UnlistedLocks />
       <section class="tools">
         <Search
           label="Find a lock by name or holder"
@@ -49,18 +51,21 @@ export function Locks(): JSX.Element {
         rows={queues}
         id={({ name }) => name}
         open={({ name }) => linkTo('queue', name)}
-        empty={all ? <NoMatch name={sought.value} /> : 'Loading…'}
+        empty={all || failure.value ? <NoMatch name={sought.value} /> : 'Loading…'}
       />
+      <UncountedWaiters />
     </>
   );
 }
 
 /** A lock that is free, or beyond the end of the list, has a page, too. */
 function NoMatch({ name }: { readonly name: string }): JSX.Element {
-  if (!name) return <>No matching locks are held right now.</>;
+  const usual = survey.value?.unlisted.length
+    ? 'None of the listed locks match.'
+    : 'No matching locks are held right now.';
   return (
     <>
-      No held lock matches. <a href={linkTo('queue', name)}>Open "{name}"</a>
+      {explainEmpty('locks') ?? usual} {name && <a href={linkTo('queue', name)}>Open "{name}"</a>}
     </>
   );
 }
@@ -82,8 +87,7 @@ const COLUMNS: readonly Column<Queue>[] = [
   },
   {
     title: 'Lease',
-    cell: ({ name, holders: [first] }) =>
-      first && <HolderTtl key={first.session} name={name} lockRequest={first} />,
+    cell: leaseCell,
     width: '7rem',
     isWide: true,
   },
@@ -110,6 +114,16 @@ function nameCell({ name }: Queue): ComponentChildren {
       <b>{displayName(name)}</b>
     </>
   );
+}
+
+function leaseCell({ name, holders: [first] }: Queue): ComponentChildren {
+  if (first?.token === 0)
+    return (
+      <span class="faint" title="A transaction holds this lock, so it has no lease">
+        transaction
+      </span>
+    );
+  return first && <HolderTtl key={first.session} name={name} lockRequest={first} />;
 }
 
 function holdersCell({ holders }: Queue): ComponentChildren {

@@ -10,6 +10,13 @@ import { linkTo } from '../navigation.ts';
 import { type Column, Command, holdfast, labelState, Table } from '../parts.tsx';
 import type { Page, Query } from '../route.ts';
 import { failure, isLive, survey } from '../survey.ts';
+import {
+  MissingBackend,
+  MissingSchedules,
+  UncountedWaiters,
+  UnlistedLocks,
+  UnrecordedRejections,
+} from './caveats.tsx';
 import { ActivityChart, useActivity } from './jobs/chart.tsx';
 import { TroubleCard } from './troubles.tsx';
 
@@ -35,7 +42,7 @@ const TYPE_COLUMNS: readonly Column<JobSummary>[] = [
 
 export function Overview(): JSX.Element {
   if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Loading…'}</h1>;
-  const { troubles, gaps, backend, database } = survey.value;
+  const { troubles, gaps, backend, database, connected } = survey.value;
   const withoutTroubles =
     isLive.value && gaps.length === 0 ? (
       <h1 class="done">Nothing needs attention</h1>
@@ -52,6 +59,7 @@ export function Overview(): JSX.Element {
       </div>
       {database && <JobTotals {...database} />}
       {backend && <LockTotals {...survey.value} />}
+      {!connected.includes('backend') && <MissingBackend />}
     </>
   );
 }
@@ -106,21 +114,41 @@ function Count(props: { readonly of: number; readonly isAlarming: boolean }): JS
 }
 
 function LockTotals(overview: Reads['overview']): JSX.Element {
-  const { held, waiting, schedules, rejections, waits, holds, contention, database } = overview;
-  const isIdle = held + waiting + contention.length === 0;
+  const { held, waiting, schedules, rejected, waits, holds, contention, database } = overview;
+  const { incomplete, unlisted } = overview;
+  const lacksLocks = incomplete.includes('locks');
+  const isIdle = held + waiting + contention.length + unlisted.length === 0;
   return (
     <>
       <h2>Locks and schedules</h2>
       <section class="stats">
-        <Stat name="Locks held" value={held} page="locks" />
-        <Stat name="Waiting for a lock" value={waiting} page="locks" />
-        <Stat name="Schedules" value={schedules} page="schedules" />
+        <Stat
+          name="Locks held"
+          value={held}
+          isPartial={lacksLocks || unlisted.length > 0}
+          page="locks"
+        />
+        <Stat name="Waiting for a lock" value={waiting} isPartial={lacksLocks} page="locks" />
+        <Stat
+          name="Schedules"
+          value={schedules}
+          isPartial={incomplete.includes('schedules')}
+          page="schedules"
+        />
         <Stat
           name="Writes rejected in 24 h"
-          value={rejections.reduce((sum, { times }) => sum + times, 0)}
+          value={rejected}
+          isPartial={incomplete.includes('rejected writes')}
           page="rejections"
         />
       </section>
+      <UnlistedLocks />
+      <details class="caveats">
+        <summary>What these numbers leave out</summary>
+        <UncountedWaiters />
+        <MissingSchedules />
+        <UnrecordedRejections />
+      </details>
       {isIdle && !database?.names.length && <FirstSteps />}
       <div class="cards">
         <Ranking title="Longest waits" rows={waits} describe={describeLasting} />
@@ -143,6 +171,8 @@ function Stat(props: {
   readonly name: string;
   readonly value: number;
   readonly isAlarming?: boolean;
+  /** Whether the real number may be higher. */
+  readonly isPartial?: boolean;
   readonly page: Page;
   readonly query?: Query;
 }): JSX.Element {
@@ -151,9 +181,14 @@ function Stat(props: {
       class={props.isAlarming ? 'stat alarming' : 'stat'}
       href={linkTo(props.page, '', props.query)}
     >
-      <b>{props.value.toLocaleString()}</b> {props.name}
+      <b>{props.isPartial ? formatPartial(props.value) : props.value.toLocaleString()}</b>{' '}
+      {props.name}
     </a>
   );
+}
+
+function formatPartial(count: number): string {
+  return count === 0 ? 'Unknown' : `${count.toLocaleString()}+`;
 }
 
 function Ranking<T extends Lasting | Contention>(props: {

@@ -18,6 +18,7 @@ import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { BreakLock } from './break-lock.tsx';
+import { UncountedWaiters } from './caveats.tsx';
 import { DetailHeading } from './headings.tsx';
 import { LeaseLegend } from './legends.tsx';
 import { TokenText } from './locks.tsx';
@@ -47,13 +48,17 @@ export function QueuePage(): JSX.Element {
       {queue ? (
         <>
           <Requesters queue={queue} />
-          <LeaseLegend />
+          {queue.holders[0]?.token !== 0 && <LeaseLegend />}
         </>
       ) : (
         <p>{answer && !error && 'Nobody is holding or waiting for this lock.'}</p>
       )}
+      <UncountedWaiters />
       <h2>History</h2>
-      <p class="faint">Recorded since you opened this page. Very short holds may be missing.</p>
+      <p class="faint">
+        Recorded since you opened this page. It leaves out transaction locks, and very short holds
+        may be missing.
+      </p>
       <Timeline tenures={tenures} />
       <h2>From the command line</h2>
       <Command text={holdfast('lock who', ...asArgument(displayName(name)))} />
@@ -126,9 +131,13 @@ function LockRequestCard(props: {
     <div class={`lock-request ${holds ? 'holds' : 'waits'}`}>
       <b>{place}</b>
       <span>{requesterName(lockRequest)}</span>
-      <span>
-        token <TokenText lockRequest={lockRequest} />
-      </span>
+      {lockRequest.token === 0 ? (
+        <span>in a transaction ({lockRequest.session})</span>
+      ) : (
+        <span>
+          token <TokenText lockRequest={lockRequest} />
+        </span>
+      )}
       <span>
         for{' '}
         {holds ? (

@@ -3,6 +3,7 @@ import type { JSX } from 'preact';
 import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { type Column, Moment, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
+import { explainEmpty, UnrecordedRejections } from './caveats.tsx';
 
 const COLUMNS: readonly Column<RejectedWrite>[] = [
   { title: 'Resource', cell: ({ resource }) => <b>{resource}</b> },
@@ -27,24 +28,29 @@ const COLUMNS: readonly Column<RejectedWrite>[] = [
 ];
 
 export function Rejections(): JSX.Element {
+  const { rejections = [], rejected = 0 } = survey.value ?? {};
+  const older = rejections.reduce((rest, { times }) => rest - times, rejected);
   return (
     <>
       <h1>Rejected writes</h1>
-      <p class="faint" hidden={!survey.value?.rejections.length}>
+      <p class="faint" hidden={rejections.length === 0}>
         In the last 24 hours, these processes tried to write after losing their lock. A guard
         rejected their stale fencing tokens, so your data is safe.
       </p>
       <Table
         wraps
         columns={COLUMNS}
-        rows={survey.value?.rejections ?? []}
+        rows={rejections}
         id={(rejection) => JSON.stringify(rejection)}
         empty={
-          survey.value
-            ? 'No writes were rejected. Guards only report here if you open them with { locks }.'
-            : 'Loading…'
+          explainEmpty('rejected writes') ??
+          'No rejected writes were recorded in the last 24 hours.'
         }
       />
+      {older > 0 && (
+        <p class="notice">Older rejected writes that aren't shown: {older.toLocaleString()}.</p>
+      )}
+      <UnrecordedRejections />
     </>
   );
 }

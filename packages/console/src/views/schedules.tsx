@@ -1,5 +1,7 @@
 /** The list of schedules, and the page with a database schedule's history and controls. */
+
 import type { ComponentChildren, JSX } from 'preact';
+import { RUNS_MAX } from '../../../holdfast/src/operator/console/protocol.ts';
 import {
   describeLastRun,
   type LockSchedule,
@@ -11,9 +13,8 @@ import { formatElapsed, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
 import { type Column, Command, describeGaps, holdfast, Moment, State, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
+import { MissingSchedules } from './caveats.tsx';
 import { DetailHeading } from './headings.tsx';
-
-const HISTORY_MAX = 100;
 
 export function Schedules(): JSX.Element {
   const { subject } = route.value;
@@ -42,11 +43,20 @@ export function Schedules(): JSX.Element {
             rows={rows}
             id={({ name }) => name}
             open={({ name }) => linkTo('schedules', name)}
-            empty={answer ? <NoSchedules name={subject} /> : 'Loading…'}
+            empty={
+              answer?.gaps.length === 0 ? (
+                <NoSchedules name={subject} />
+              ) : answer || error ? (
+                "The schedules couldn't be read."
+              ) : (
+                'Loading…'
+              )
+            }
           />
         )
       )}
       {lockRows.length > 0 && <LockSchedules rows={lockRows} />}
+      <MissingSchedules />
     </>
   );
 }
@@ -159,7 +169,7 @@ function durationCell({ tookMs }: RunRow): ComponentChildren {
 function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
   const { name } = row;
   const { answer, error } = usePolling(
-    (signal) => read('runs', { name, limit: String(HISTORY_MAX) }, signal),
+    (signal) => read('runs', { name }, signal),
     [actionCount.value],
   );
   const open = ({ id, state }: RunRow): string =>
@@ -191,8 +201,9 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
         rows={answer ?? []}
         id={({ id }) => id}
         open={open}
-        empty={answer ? "This schedule hasn't run yet." : 'Loading…'}
+        empty={answer ? "This schedule hasn't run yet, or its runs have been deleted." : 'Loading…'}
       />
+      {answer?.length === RUNS_MAX && <p class="faint">Only the last {RUNS_MAX} runs are shown.</p>}
     </>
   );
 }

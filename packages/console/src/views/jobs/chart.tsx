@@ -34,7 +34,12 @@ export function ActivityChart({
 function Activity({ buckets, bucketMs, cutoffMs, durations }: JobActivity): JSX.Element {
   const completed = buckets.reduce((sum, bucket) => sum + bucket.completed, 0);
   const failed = buckets.reduce((sum, bucket) => sum + bucket.failed, 0);
-  if (completed + failed === 0) return <p class="faint">No jobs finished in the last 24 hours.</p>;
+  if (completed + failed === 0)
+    return (
+      <p class="faint">
+        No jobs finished in the last 24 hours, except for any that have since been deleted.
+      </p>
+    );
   const fromMs = cutoffMs ?? buckets[0]!.startMs;
   const since = formatTime(fromMs);
   const peak = Math.max(...buckets.map((bucket) => bucket.completed + bucket.failed));

@@ -13,8 +13,6 @@ import { SearchBox, SearchResults } from './search.tsx';
 import { JobTable } from './table.tsx';
 import { StateTabs } from './tabs.tsx';
 
-const PAGE_LENGTH = '50';
-
 export function Jobs(): JSX.Element {
   const { subject, query = {} } = route.value;
   const { name = '', orderingKey = '', parentName = '', parentId = '' } = query;
@@ -121,11 +119,7 @@ function TabbedJobs({ filter }: FilterProps): JSX.Element {
 }
 
 function JobList({ query }: { readonly query: Query }): JSX.Element {
-  const polled = usePolling(
-    (stop) => read('jobs', { ...query, limit: PAGE_LENGTH }, stop),
-    [actionCount.value],
-    FAST_POLL_MS,
-  );
+  const polled = usePolling((stop) => read('jobs', query, stop), [actionCount.value], FAST_POLL_MS);
   const empty = Object.values(query).some(Boolean)
     ? `There are no ${query.state || 'matching'} jobs.`
     : 'There are no jobs yet. Define a job type with holdfast.defineJob(…), and enqueue one.';

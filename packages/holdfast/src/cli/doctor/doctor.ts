@@ -79,7 +79,12 @@ async function examine(stores: CommandStores): Promise<Finding[]> {
   const why = stores.backendName
     ? `${stores.backendName} doesn't store locks`
     : 'no backend was specified';
-  return [version, ok('locks', `not checked, because ${why} (--url)`), ...troubles];
+  return [
+    version,
+    ok('locks', `not checked, because ${why} (--url)`),
+    ok('rejected-write', 'not checked, because rejected writes are recorded in the lock backend'),
+    ...troubles,
+  ];
 }
 
 /**

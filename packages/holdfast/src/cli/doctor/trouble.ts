@@ -22,6 +22,7 @@ export async function checkTrouble(
   const others = seen.jobs?.otherNamespaces ?? [];
   return [
     ...describeDatabase(seen, stores),
+    ...describeTransactionLocks(seen),
     ...(troubles.length > 0 ? troubles : describeCalm(seen, stores)),
     ...(others.length > 0
       ? [warning('namespace', describeNamespaces(others), 'Check each one with --namespace.')]
@@ -39,6 +40,22 @@ function describeDatabase(
     ? `no guard has used ${describeStore(databaseUrl)}`
     : 'no database was specified';
   return [ok('jobs', `not checked, because ${why} (--database)`)];
+}
+
+/** Lists the oldest first, because a frozen replica's lock will be among them. */
+function describeTransactionLocks({ locks }: Diagnosis): Finding[] {
+  if (!locks) return [];
+  const texts = locks.queues
+    .flatMap(({ name, holders: [first] }) => (first?.token === 0 ? { ...first, name } : []))
+    .sort((a, b) => (a.heldSinceMs ?? 0) - (b.heldSinceMs ?? 0))
+    .map(({ holder, name, heldSinceMs }) => {
+      if (heldSinceMs === undefined) return `${holder} holds "${name}"`;
+      const seconds = Math.max(0, Math.round((locks.atMs - heldSinceMs) / 1_000));
+      return `${holder} has held "${name}" for ${seconds} s`;
+    });
+  const { length } = texts.splice(SHOWN_PER_KIND);
+  if (length > 0) texts.push(`and ${length} more (see holdfast ls)`);
+  return [...texts, ...locks.unlisted].map((text) => ok('transaction-lock', text));
 }
 
 function describeCalm({ locks, jobs }: Diagnosis, { namespace }: CommandStores): Finding[] {

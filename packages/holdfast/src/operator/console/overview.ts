@@ -43,12 +43,15 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
       .filter(({ length }) => length > 0)
       .map((all) => ({ count: all.length, first: all.slice(0, TOP) })),
     gaps: gaps.map(({ text }) => text),
+    incomplete: listIncomplete({ locks, gaps }),
+    unlisted: locks?.unlisted ?? [],
     held: queues.reduce((sum, { holders }) => sum + holders.length, 0),
     waiting: queues.reduce((sum, { waiters }) => sum + waiters.length, 0),
     schedules: seen.schedules.length + (jobs?.schedules.length ?? 0),
     waits: listLongest(seen, 'waiters').slice(0, TOP),
     holds: listLongest(seen, 'holders').slice(0, TOP),
     contention: seen.contention.slice(0, TOP),
+    rejected: seen.rejections.reduce((sum, { times }) => sum + times, 0),
     rejections: seen.rejections.slice(0, ROWS_MAX),
     queues: hasQueues ? queues.map(shortenQueue) : undefined,
     deadlocked: findings.flatMap(({ cycle = [] }) => cycle.map(({ name }) => name)),
@@ -58,6 +61,15 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
 /** Clears the cache after an action, so that the page shows its result immediately. */
 export function forgetSurvey(stores: Stores): void {
   latest.delete(stores);
+}
+
+function listIncomplete({
+  locks,
+  gaps,
+}: Pick<Diagnosis, 'locks' | 'gaps'>): Overview['incomplete'] {
+  if (!locks) return ['locks', 'summaries', 'schedules', 'rejected writes'];
+  const lacksDatabase = gaps.some(({ store, error }) => store === 'database' && error);
+  return lacksDatabase ? [...locks.incomplete, 'schedules'] : locks.incomplete;
 }
 
 function toOverview({

@@ -15,6 +15,7 @@ import type {
 } from '../../model/jobs.ts';
 import type { Gap } from '../diagnosis/diagnose.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
+import type { SurveyPart } from '../diagnosis/locks.ts';
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
 
@@ -23,6 +24,11 @@ import type { ScheduleList } from '../schedules.ts';
  * fails.
  */
 export const CONSOLE_HEADER = 'holdfast-console';
+
+/** How many jobs or effects a page shows, and the highest `limit` that their lists accept. */
+export const PAGE_LENGTH = 50;
+/** The same limit for a schedule's runs. */
+export const RUNS_MAX = 100;
 
 export interface About {
   /** The backend's URL without credentials, for use in suggested commands. */
@@ -59,12 +65,18 @@ export interface Overview {
   readonly connected: readonly Gap['store'][];
   readonly troubles: readonly Trouble[];
   readonly gaps: readonly string[];
+  /** The lists that couldn't be read in full, so their counts may be too low. */
+  readonly incomplete: readonly SurveyPart[];
+  /** Describes the held locks that `held` and `queues` leave out. */
+  readonly unlisted: readonly string[];
   readonly held: number;
   readonly waiting: number;
   readonly schedules: number;
   readonly waits: readonly Lasting[];
   readonly holds: readonly Lasting[];
   readonly contention: readonly Contention[];
+  /** How many writes were rejected, including any that don't fit in `rejections`. */
+  readonly rejected: number;
   readonly rejections: readonly RejectedWrite[];
   /** Only if the query has `queues`. */
   readonly queues: readonly Queue[] | undefined;

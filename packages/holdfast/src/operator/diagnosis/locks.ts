@@ -17,6 +17,8 @@ import { type Finding, listFindings, type Observations } from './findings.ts';
 
 const ITEMS_MAX = 20_000;
 
+export type SurveyPart = 'locks' | 'summaries' | 'schedules' | 'rejected writes';
+
 export interface Survey extends Observations {
   readonly findings: readonly Finding[];
   /**
@@ -24,16 +26,25 @@ export interface Survey extends Observations {
    * everything is healthy.
    */
   readonly gaps: readonly string[];
+  /** The lists that have gaps. */
+  readonly incomplete: readonly SurveyPart[];
+  /**
+   * Describes the held locks that the backend can't list. These aren't gaps, because nothing
+   * failed, and a lock is always listed once another process is queued for it.
+   */
+  readonly unlisted: readonly string[];
 }
 
 /** Throws if the locks can't be read. Other failures are reported as gaps. */
 export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey> {
   const { backend, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
+  const incomplete: SurveyPart[] = [];
+  let unlisted: readonly string[] = [];
   // Use a single page on etcd, where every page of queues reads all the keys after it too.
   const pageLength = backend.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
   const readAll = async <T extends Queue | StoredRecord>(
-    what: string,
+    what: SurveyPart,
     prefix: string,
     read: (query: PrefixQuery) => Promise<Page<T>>,
   ): Promise<T[]> => {
@@ -41,13 +52,14 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
     for await (const page of readPages(read, prefix, pageLength)) {
       if (items.push(...page) <= ITEMS_MAX) continue;
       gaps.push(`only the first ${items.length} ${what} were read`);
+      incomplete.push(what);
       break;
     }
     return items;
   };
   return withLimits(context, { waitTimeout: waitMs }, async (signal) => {
     const readRecords = <T>(
-      what: string,
+      what: SurveyPart,
       prefix: string,
       parse: (records: StoredRecord[]) => T[],
     ): Promise<T[]> =>
@@ -55,16 +67,21 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
         .then(parse)
         .catch((error) => {
           gaps.push(`${what} couldn't be read: ${errorMessage(error)}`);
+          incomplete.push(what);
           return [];
         });
     // Take the time before reading, so that a slow survey doesn't make locks look stuck.
     const atMs = clock.wall();
     const [queues, contention, records, rejections] = await Promise.all([
-      readAll('locks', namespace, (query) =>
+      readAll('locks', namespace, async (query) => {
         // A long list can take seconds on a busy backend. If we retried halfway through, neither
         // attempt would finish in time.
-        requests.retry((limit) => backend.queues(query, limit), signal, { responseMs: waitMs }),
-      ),
+        const page = await requests.retry((limit) => backend.queues(query, limit), signal, {
+          responseMs: waitMs,
+        });
+        unlisted = page.unlisted ?? [];
+        return page;
+      }),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', scheduleKey(namespace, ''), (records) =>
         parseSchedules(records, namespace),
@@ -76,7 +93,7 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
     const locks = new Map(queues.map((queue) => [queue.name, queue]));
     const schedules = records.map((one) => withState(one, locks.get(namespace + one.name), atMs));
     const seen = { atMs, queues, contention, schedules, rejections };
-    return { ...seen, findings: listFindings(seen), gaps };
+    return { ...seen, findings: listFindings(seen), gaps, incomplete, unlisted };
   });
 }
 
