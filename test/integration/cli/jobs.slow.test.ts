@@ -583,9 +583,12 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await scrape(holdfast)).toContain('holdfast_jobs{name="mail",state="failed"} 100000');
     const ids: string[] = [];
     for (let after: string | undefined = ''; after !== undefined; ) {
-      const page: ReportPage<JobReport> = JSON.parse(
-        (await ask(holdfast.console(MOUNT), `jobs&state=failed&limit=1000&after=${after}`)).text,
-      );
+      // This is the console's list, which would take 2,000 requests at the console's page length.
+      const page: ReportPage<JobReport> = await holdfast.jobBrowser.list({
+        state: 'failed',
+        limit: 1_000,
+        after: after || undefined,
+      });
       ids.push(...page.items.map(({ id }) => id));
       after = page.next;
     }

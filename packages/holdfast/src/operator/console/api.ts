@@ -14,6 +14,7 @@ import {
   type Call,
   type ConsoleSource,
   mayChange,
+  parseLimit,
   type ReadRoutes,
   type Route,
   requirePermission,
@@ -22,9 +23,9 @@ import {
 import { JOB_ACTIONS, JOB_READS } from './jobs.ts';
 import { shortenLockRequest, shortenQueue } from './lock-requests.ts';
 import { forgetSurvey, readOverview } from './overview.ts';
-import type { Action, Reads } from './protocol.ts';
+import { type Action, type Reads, RUNS_MAX } from './protocol.ts';
+import { queued } from './read-queue.ts';
 
-const RUNS_DEFAULT = 20;
 /**
  * Streams close after this long and the page reconnects, so that a stream can't outlive a login for
  * long.
@@ -34,14 +35,17 @@ const STREAM_MS_MAX = 60_000;
 const READS: ReadRoutes<Reads> = {
   ...JOB_READS,
   about: ({ source, stores }) => ({ ...source.about, namespace: stores.namespace }),
+  // Everyone shares one survey, so this read doesn't need to be queued.
   overview: ({ stores, query }) => readOverview(stores, query.has('queues')),
-  queue: (call) =>
+  queue: queued('backend', (call) =>
     askBackend(call, ({ reader }, signal) =>
       reader.queue(checkLockName(call), signal).then(shortenQueue),
     ),
-  schedules: ({ stores }) => listSchedules(stores),
-  runs: async (call) =>
-    (await requireSchedule(call)).history(Number(call.query.get('limit')) || RUNS_DEFAULT),
+  ),
+  schedules: queued('database', ({ stores }) => listSchedules(stores)),
+  runs: queued('database', async (call) =>
+    (await requireSchedule(call)).history(parseLimit(call, RUNS_MAX)),
+  ),
   'may-change': mayChange,
 };
 
@@ -85,7 +89,7 @@ export async function serveApi(
     signal: request.signal,
   };
   if (request.method === 'GET' && path === 'holders')
-    return streamHolders(call, await requireBackend(call));
+    return streamHolders(call, await queued('backend', requireBackend)(call));
   const response = await findRoute(request.method, path)(call);
   return Response.json(response ?? null);
 }

@@ -33,3 +33,8 @@ export async function requirePermission(call: Call): Promise<void> {
   if (!(await mayChange(call)))
     throw new HoldfastError('permission-denied', "You don't have permission to do this.");
 }
+
+/** Returns the query's `limit`, but never more than `max`, which is also the default. */
+export function parseLimit({ query }: Call, max: number): number {
+  return Math.min(Number(query.get('limit') ?? max), max);
+}

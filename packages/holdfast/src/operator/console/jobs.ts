@@ -15,8 +15,16 @@ import {
   resolveEffect,
 } from '../repairs.ts';
 import { readWithin } from '../stores.ts';
-import { type Call, type ReadRoutes, type Route, requirePermission, WAIT_MS } from './call.ts';
-import type { JobAction, JobReads } from './protocol.ts';
+import {
+  type Call,
+  parseLimit,
+  type ReadRoutes,
+  type Route,
+  requirePermission,
+  WAIT_MS,
+} from './call.ts';
+import { type JobAction, type JobReads, PAGE_LENGTH } from './protocol.ts';
+import { queued } from './read-queue.ts';
 
 /**
  * Limits how much memory a request can use. The guard applies its own size limit to an effect's
@@ -30,27 +38,27 @@ interface JobCall extends Call {
   readonly limits: DatabaseWaitOptions;
 }
 
-const readJob = withDatabase((call) => requireJob(call.database, call, call.limits));
-const readEffect = withDatabase(({ database, id, limits }) => requireEffect(database, id, limits));
+const readJob = readDatabase((call) => requireJob(call.database, call, call.limits));
+const readEffect = readDatabase(({ database, id, limits }) => requireEffect(database, id, limits));
 
 export const JOB_READS: ReadRoutes<JobReads> = {
-  jobs: withDatabase((call) => {
+  jobs: readDatabase((call) => {
     const state = (call.query.get('state') || undefined) as JobState | undefined;
     return call.database.jobBrowser.list({ ...parseSelection(call), ...parsePage(call), state });
   }),
-  'job-counts': withDatabase((call) => call.database.jobBrowser.count(parseSelection(call))),
-  'job-search': withDatabase(({ database, query, limits }) =>
+  'job-counts': readDatabase((call) => call.database.jobBrowser.count(parseSelection(call))),
+  'job-search': readDatabase(({ database, query, limits }) =>
     database.jobBrowser.search(query.get('search') ?? '', limits),
   ),
-  'job-activity': withDatabase(({ database, name, limits }) =>
+  'job-activity': readDatabase(({ database, name, limits }) =>
     database.jobBrowser.activity({ ...limits, name: name || undefined }),
   ),
-  job: withDatabase(async ({ database, name, id, limits }) => {
+  job: readDatabase(async ({ database, name, id, limits }) => {
     const job = await database.jobBrowser.history({ name, id }, limits);
     if (job) return job;
     throw missingJob({ name, id });
   }),
-  effects: withDatabase((call) => call.database.effects.list(parsePage(call))),
+  effects: readDatabase((call) => call.database.effects.list(parsePage(call))),
   async effect(call) {
     const { payload, responses, result, errorDetail, ...report } = await readEffect(call);
     return report;
@@ -94,6 +102,10 @@ function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => 
   };
 }
 
+function readDatabase<T>(route: (call: JobCall) => Promise<T>): Route<T> {
+  return queued('database', withDatabase(route));
+}
+
 function repairOne(repair: JobRepair): Route {
   return withDatabase(({ database, name, id, query, limits }) =>
     repairJob(database, repair, {
@@ -122,9 +134,9 @@ function parseSelection(call: JobCall): JobSelection {
   return { ...parseFilter(call), ...call.limits, orderingKey };
 }
 
-function parsePage({ query, limits }: JobCall): PageOptions {
-  const limit = query.has('limit') ? Number(query.get('limit')) : undefined;
-  return { ...limits, limit, after: query.get('after') || undefined };
+function parsePage(call: JobCall): PageOptions {
+  const after = call.query.get('after') || undefined;
+  return { ...call.limits, limit: parseLimit(call, PAGE_LENGTH), after };
 }
 
 /** An effect's response is sent in the request body, because servers and proxies log URLs. */
