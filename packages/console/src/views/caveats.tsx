@@ -32,8 +32,7 @@ export function UnrecordedRejections(): JSX.Element {
   return (
     <p class="faint">
       Rejected writes are only recorded by <code>createHoldfast</code>, and by other guards that
-      have the <code>locks</code> option. They don't include plain SQL, job attempts, or
-      transactions that rolled back because they lost a transaction lock.
+      have the <code>locks</code> option. They don't include plain SQL or job attempts.
       {about.value?.isCommand &&
         !namespace.value &&
         ' If your clients use a namespace, pass it with --namespace to see theirs.'}

@@ -14,11 +14,14 @@ const COLUMNS: readonly Column<RejectedWrite>[] = [
   { title: 'Newer holder', cell: ({ newerHolder }) => newerHolder ?? 'unknown' },
   {
     title: 'Tokens',
-    cell: ({ token, mark }) => (
-      <code>
-        {token} {mark && `${token < mark ? '<' : 'vs.'} ${mark}`}
-      </code>
-    ),
+    cell: ({ token, mark }) =>
+      token === 0 ? (
+        <span class="faint">none (a transaction lock)</span>
+      ) : (
+        <code>
+          {token} {mark && `${token < mark ? '<' : 'vs.'} ${mark}`}
+        </code>
+      ),
     width: '2fr',
     isWide: true,
   },
@@ -35,7 +38,7 @@ export function Rejections(): JSX.Element {
       <h1>Rejected writes</h1>
       <p class="faint" hidden={rejections.length === 0}>
         In the last 24 hours, these processes tried to write after losing their lock. A guard
-        rejected their stale fencing tokens, so your data is safe.
+        rejected those writes, so your data is safe.
       </p>
       <Table
         wraps

@@ -67,6 +67,18 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       expect((await runCli(url, 'doctor')).out).toMatch(/warning +rejected-write +"a" rejected/);
     });
 
+    it('include a withLock call that lost its transaction lock during a pause', async () => {
+      const url = await createDatabase();
+      const { holdfast, me } = await open(url, { idleTimeout: '1s' });
+      const paused = holdfast.withLock('seats/7', async (tx) => {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000);
+        await tx.query('select 1');
+      });
+      await expect(paused).rejects.toMatchObject({ code: 'lock-lost', outcome: 'rejected' });
+      await expect.poll(async () => (await readOverview(holdfast)).rejected, POLL).toBe(1);
+      expect((await runCli(url, 'doctor')).out).toContain(`"seats/7" rejected ${me} because`);
+    });
+
     it("don't install a lock backend, and doctor says that it can't check them", async () => {
       const url = await createDatabase();
       const { holdfast, pool } = await open(url);

@@ -24,7 +24,7 @@ export interface AcceptEvent {
 
 export interface RejectEvent extends Omit<AcceptEvent, 'token'> {
   readonly error: HoldfastError;
-  /** The rejected fencing token, if the guard could read one. */
+  /** The rejected fencing token, if the guard could read one. It's 0 for a lost transaction lock. */
   readonly token?: Token | undefined;
   /**
    * The resource's high-water mark. Missing if the grant was rejected before its token was

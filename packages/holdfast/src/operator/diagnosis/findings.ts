@@ -158,7 +158,8 @@ function describeRejection({
   token,
   times,
 }: Observations['rejections'][number]): Finding {
-  const who = `${holder ?? 'an unnamed holder'} with token ${token}`;
+  const why = token === 0 ? 'because its transaction timed out' : `with token ${token}`;
+  const who = `${holder ?? 'an unnamed holder'} ${why}`;
   const after = newerHolder ? `, after ${newerHolder} had taken over` : '';
   return {
     kind: 'rejected-write',
