@@ -61,3 +61,11 @@ test.each([
 ])('a policy with %s is refused', (_, policy, why) => {
   expect(() => parsePolicy(policy)).toThrow(why);
 });
+
+test('rejects two witnesses whose keys have the same ID', () => {
+  const one = 'a41259+544f830d+BN9lDp/lYdQpRgwIIlWxrIezsiI/Nt7tesestQoS69e/';
+  const other = 'b130721+544f830d+BGjgA7ZpbzZMiiQLerolLEGxRx2FM+DSh68EosnlsRAd';
+  const policy = POLICY.replace(y1.text, one);
+  expect(parsePolicy(policy).witnesses).toHaveLength(5);
+  expect(() => parsePolicy(policy.replace(y2.text, other))).toThrow('same key ID as Y1');
+});

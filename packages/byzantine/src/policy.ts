@@ -116,9 +116,7 @@ class PolicyReader {
     } else if (type === 'witness' && words.length >= 2 && words.length <= 3) {
       const known = this.#witnesses.map((witness) => witness.key);
       const url = rest[0]?.replace(/\/+$/, '');
-      const witness = { name, key: newKey(second, WITNESS_KEY, known), url };
-      this.#define(witness);
-      this.#witnesses.push(witness);
+      this.#addWitness({ name, key: newKey(second, WITNESS_KEY, known), url });
     } else if (type === 'holder' && words.length >= 2) {
       const locks = words.slice(1);
       if (locks.some((lock) => /\*./.test(lock)))
@@ -175,6 +173,17 @@ class PolicyReader {
       threshold,
       aheadMs: this.#aheadMs ?? 0,
     };
+  }
+
+  /** Certificates and threshold shares identify a witness by its key ID alone, so IDs must be unique. */
+  #addWitness(witness: KnownWitness): void {
+    const other = this.#witnesses.find(({ key }) => key.id === witness.key.id);
+    if (other)
+      throw invalidArgument(
+        `${witness.name} has the same key ID as ${other.name}. Create one of these witnesses again to get a new key.`,
+      );
+    this.#define(witness);
+    this.#witnesses.push(witness);
   }
 
   #define(member: KnownWitness | Group): void {

@@ -137,6 +137,5 @@ test('a threshold key that is damaged, or for another number of witnesses, is re
   const other = await dealShares([key], 1);
   const text = `${list}\nthreshold ${other.key}`;
   expect(() => group.open(undefined, text)).toThrow('needs 1 witnesses, but the policy requires 3');
-  await expect(dealShares([key, key], 1)).rejects.toThrow('the same as another');
   await expect(dealShares([{ ...key, id: 0 }], 1)).rejects.toThrow('key ID is 0');
 });

@@ -34,12 +34,9 @@ export async function dealShares(
   needed: number,
 ): Promise<{ readonly key: string; readonly files: readonly string[] }> {
   const places = witnesses.map(({ id }) => id);
-  // A witness with id 0 would get the secret of the whole key. Two witnesses with equal ids would get the same share.
-  if (new Set([0, ...places]).size <= places.length) {
-    throw invalidArgument(
-      "A witness's key ID is 0 or the same as another witness's. Create that witness again to get a new key.",
-    );
-  }
+  // A witness with ID 0 would get the secret of the whole key.
+  if (places.includes(0))
+    throw invalidArgument("A witness's key ID is 0. Create that witness again to get a new key.");
   const { key, secrets } = (await calculate('deal', { needed, places }))!;
   const threshold = writeThresholdKey(key);
   const files = witnesses.map((witness, i): string => {
