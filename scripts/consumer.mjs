@@ -106,6 +106,7 @@ function writeProject(folder, entries) {
     'witness a a+8d0c2f24+BHS84Lv+579MXacjIoc0RFxdFTvGFSf4YtGMjWUwaXMz',
     'group all 1 a',
     'quorum all',
+    'tolerate 0',
   );
   // Emitting declarations for this file forces TypeScript to name types that it doesn't import.
   file(

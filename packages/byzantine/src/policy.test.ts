@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
 import { LOG_KEY, type SignerKey, signerKey, signNote, WITNESS_KEY } from './note.ts';
-import { parsePolicy, verifyCheckpoint } from './policy.ts';
+import { parsePolicy, requiredSigners, toleratedFaults, verifyCheckpoint } from './policy.ts';
 import { EMPTY_TREE } from './tree.ts';
 
 const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
@@ -68,4 +68,42 @@ test('rejects two witnesses whose keys have the same ID', () => {
   const policy = POLICY.replace(y1.text, one);
   expect(parsePolicy(policy).witnesses).toHaveLength(5);
   expect(() => parsePolicy(policy.replace(y2.text, other))).toThrow('same key ID as Y1');
+});
+
+function writeQuorum(needed: number, count: number): string {
+  const names = Array.from({ length: count }, (_, i) => `w${i}`);
+  return [
+    ...names.map(
+      (name) => `witness ${name} ${signerKey(name, WITNESS_KEY, generateEd25519()).text}`,
+    ),
+    `group shop ${needed} ${names.join(' ')}`,
+    'quorum shop',
+  ].join('\n');
+}
+
+test.each([
+  [1, 1],
+  [2, 3],
+  [3, 3],
+  [4, 4],
+])("a quorum of %i of %i has to declare that it doesn't tolerate faults", (needed, count) => {
+  const policy = writeQuorum(needed, count);
+  expect(() => requiredSigners(parsePolicy(policy))).toThrow('add the line "tolerate 0"');
+  expect(requiredSigners(parsePolicy(`${policy}\ntolerate 0`))).toBe(needed);
+});
+
+test('"tolerate 0" doesn\'t allow a quorum that two holders could reach at once', () => {
+  const policy = parsePolicy(`${writeQuorum(2, 4)}\ntolerate 0`);
+  expect(() => requiredSigners(policy)).toThrow('too small');
+});
+
+test.each([
+  [3, 4, 1],
+  [4, 6, 1],
+  [5, 7, 2],
+  [6, 7, 1],
+])('a quorum of %i of %i tolerates %i faulty witnesses', (needed, count, faults) => {
+  expect(toleratedFaults(requiredSigners(parsePolicy(writeQuorum(needed, count))), count)).toBe(
+    faults,
+  );
 });

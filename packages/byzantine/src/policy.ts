@@ -11,10 +11,12 @@
  *   files example.com/files+ID+KEY orders/{name} GENERATION ROOT ID
  *   threshold ID+KEY
  *   ahead SECONDS
+ *   tolerate 0
  *
- * The last four lines are our own extensions. `holder` says who can hold which locks, `files`
- * declares a file metadata log, `threshold` is the key for single-signature certificates, and
- * `ahead` sets how far the group's time runs ahead of the wall clock.
+ * The last five lines are our own extensions. `holder` says who can hold which locks, `files`
+ * declares a file metadata log, `threshold` is the key for single-signature certificates, `ahead`
+ * sets how far the group's time runs ahead of the wall clock, and `tolerate 0` allows a quorum that
+ * doesn't tolerate any faulty witnesses.
  */
 import { type Clock, HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/backend';
@@ -73,6 +75,8 @@ export interface Policy {
   readonly threshold: ThresholdKey | undefined;
   /** See `groupTime`. */
   readonly aheadMs: number;
+  /** Whether the policy has a `tolerate 0` line. */
+  readonly isToleranceWaived: boolean;
 }
 
 const NONE = 'none';
@@ -108,6 +112,7 @@ class PolicyReader {
   #quorum: Group | undefined;
   #threshold: ThresholdKey | undefined;
   #aheadMs: number | undefined;
+  #isToleranceWaived = false;
 
   add([type, ...words]: readonly string[]): void {
     const [name = '', second = '', ...rest] = words;
@@ -153,6 +158,8 @@ class PolicyReader {
       this.#aheadMs === undefined
     ) {
       this.#aheadMs = Number(name) * 1_000;
+    } else if (type === 'tolerate' && words.join(' ') === '0') {
+      this.#isToleranceWaived = true;
     } else {
       throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here.`);
     }
@@ -172,6 +179,7 @@ class PolicyReader {
       quorum: this.#quorum,
       threshold,
       aheadMs: this.#aheadMs ?? 0,
+      isToleranceWaived: this.#isToleranceWaived,
     };
   }
 
@@ -255,10 +263,11 @@ export function findHolder(
 }
 
 /**
- * Returns how many witnesses must sign a lease. Errors: `invalid-argument` unless the quorum is one group of all witnesses,
- * and so large that two quorums share an honest witness while fewer than a third lie.
+ * Returns how many witnesses must sign a lease. Throws `invalid-argument` unless the quorum is one
+ * group of all witnesses, has a safe size, and matches the threshold key.
  */
-export function requiredSigners({ quorum, witnesses, threshold }: Policy): number {
+export function requiredSigners(policy: Policy): number {
+  const { quorum, witnesses, threshold } = policy;
   const [group] = quorum.members;
   const isWhole = group && 'members' in group && group.members.length === witnesses.length;
   if (!isWhole || !group.members.every((member) => 'key' in member)) {
@@ -274,12 +283,32 @@ export function requiredSigners({ quorum, witnesses, threshold }: Policy): numbe
       `The threshold key needs ${threshold.needed} witnesses, but the policy requires ${needed}. Generate a new key with "holdfast witness deal".`,
     );
   }
-  const liars = Math.floor((witnesses.length - 1) / 3);
-  const least = Math.floor((witnesses.length + liars) / 2) + 1;
-  if (needed >= least) return needed;
+  checkQuorumSize(needed, policy);
+  return needed;
+}
+
+/** Two quorums must share an honest witness, as long as fewer than a third of the witnesses lie. */
+function checkQuorumSize(needed: number, { witnesses, isToleranceWaived }: Policy): void {
+  const { length: count } = witnesses;
+  const liars = Math.floor((count - 1) / 3);
+  const least = Math.floor((count + liars) / 2) + 1;
+  if (needed < least)
+    throw invalidArgument(
+      `A quorum of ${needed} of ${count} witnesses is too small. With ${liars || 'none'} of them compromised, two holders could get a certificate at once. Require at least ${least}.`,
+    );
+  if (toleratedFaults(needed, count) > 0 || isToleranceWaived) return;
+  const damage = needed === count ? 'block every lock' : 'give a lock to two holders at once';
   throw invalidArgument(
-    `A quorum of ${needed} of ${witnesses.length} witnesses is too small. With ${liars || 'none'} of them compromised, two holders could get a certificate at once. Require at least ${least}.`,
+    `A quorum of ${needed} of ${count} witnesses doesn't tolerate any Byzantine faults, because a single faulty witness could ${damage}. To tolerate one fault, run four witnesses and require three of them. If you accept the risk, for example in a test, add the line "tolerate 0" to the policy.`,
   );
+}
+
+/**
+ * Returns f, the number of witnesses that can be Byzantine while any two quorums still share an
+ * honest witness, and the honest witnesses can still form a quorum on their own.
+ */
+export function toleratedFaults(needed: number, count: number): number {
+  return Math.min(2 * needed - count - 1, count - needed);
 }
 
 export function isQuorum({ needed, members }: Group, signers: ReadonlySet<VerifierKey>): boolean {

@@ -41,6 +41,7 @@ async function open(backend: Backend = openMemoryBackend(), logKey = log): Promi
     `witness w ${text}`,
     'group all 1 w',
     'quorum all',
+    'tolerate 0',
     `log ${logKey.text}`,
     `holder ${holder.text} *`,
   ];

@@ -75,7 +75,7 @@ test('the trial and the first program of the guide work', async () => {
   const { stdout } = await run(process.execPath, [MAIN, ...setup!, '--port', `${port}`], { cwd });
   expect(stdout.replaceAll('trial/', '')).toContain(start!.join(' '));
   const directory = join(cwd, ...cd!);
-  await using _ = await startDaemon({
+  await using daemon = await startDaemon({
     command: process.execPath,
     args: [MAIN, ...start!],
     port,
@@ -89,6 +89,7 @@ test('the trial and the first program of the guide work', async () => {
   });
   // The tokens of `memory:` count from 1.
   expect(used.stdout).toMatch(/\d{13}/);
+  expect(daemon.output()).toContain('3 of 4 witnesses, so the group tolerates f = 1');
 });
 
 test('keys are private, and no command replaces one', async () => {

@@ -81,6 +81,7 @@ export async function startWitnesses({
     ...members.map(({ key, url }) => `witness ${key.name} ${key.text} ${url}`),
     `group all ${count - Math.floor((count - 1) / 3)} ${names.join(' ')}`,
     'quorum all',
+    ...(count < 4 ? ['tolerate 0'] : []),
     `holder ${await saveKey(keyFiles.alice, 'alice')} *`,
     `holder ${await saveKey(keyFiles.bob, 'bob')} *`,
     ...(lines?.(members.map(({ key }) => key)) ?? []),

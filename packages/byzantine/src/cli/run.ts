@@ -6,7 +6,7 @@ import { resolve } from 'node:path';
 import { connect } from 'holdfast';
 import { invalidArgument, systemClock } from 'holdfast/backend';
 import { listenAt, print, readFile, tlsFrom, waitForStopSignal } from 'holdfast/internal';
-import { parsePolicy } from '../policy.ts';
+import { type Policy, parsePolicy, requiredSigners, toleratedFaults } from '../policy.ts';
 import { witnessServer } from '../server.ts';
 import { Witness } from '../witness.ts';
 
@@ -56,11 +56,18 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
         `${witness.key.name} is listening on ${address}${waitSeconds > 0 ? ` and will start signing in ${waitSeconds} s` : ''}`,
       );
     }
+    if (policy.holders.length > 0) print(describeQuorum(policy));
     await stopped;
     return 0;
   } finally {
     for (const close of closing.reverse()) await close();
   }
+}
+
+function describeQuorum(policy: Policy): string {
+  const [needed, count] = [requiredSigners(policy), policy.witnesses.length];
+  const faults = toleratedFaults(needed, count);
+  return `Each lock needs ${needed} of ${count} witnesses, so the group tolerates f = ${faults} Byzantine ${faults === 1 ? 'fault' : 'faults'}`;
 }
 
 function findAddress({ policy, key }: Witness, protocol: 'http:' | 'https:'): string {
