@@ -31,7 +31,11 @@ import {
   verifyNote,
   WITNESS_KEY,
 } from './note.ts';
-import { parseThresholdKey, type ThresholdKey } from './threshold/threshold-key.ts';
+import {
+  checkThresholdKey,
+  parseThresholdKey,
+  type ThresholdKey,
+} from './threshold/threshold-key.ts';
 
 export interface KnownWitness {
   readonly name: string;
@@ -278,11 +282,8 @@ export function requiredSigners(policy: Policy): number {
     throw invalidArgument(
       `The quorum's name can have at most ${GROUP_NAME_LENGTH_MAX} characters.`,
     );
-  if (threshold && threshold.needed !== needed) {
-    throw invalidArgument(
-      `The threshold key needs ${threshold.needed} witnesses, but the policy requires ${needed}. Generate a new key with "holdfast witness deal".`,
-    );
-  }
+  const keys = witnesses.map(({ key }) => key);
+  if (threshold) checkThresholdKey(threshold, keys, needed);
   checkQuorumSize(needed, policy);
   return needed;
 }

@@ -4,8 +4,10 @@ import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, expect, test, vi } from 'vitest';
 import { type Sent, startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { generateEd25519 } from '../../../holdfast/src/base/node/ed25519.ts';
 import { endorse, writeCertificate } from '../admission/certificates.ts';
 import { toBase64 } from '../base64.ts';
+import { signerKey, WITNESS_KEY } from '../note.ts';
 import { calculate } from './curve-thread.ts';
 import { dealShares, readShare } from './threshold.ts';
 
@@ -138,4 +140,18 @@ test('a threshold key that is damaged, or for another number of witnesses, is re
   const text = `${list}\nthreshold ${other.key}`;
   expect(() => group.open(undefined, text)).toThrow('needs 1 witnesses, but the policy requires 3');
   await expect(dealShares([{ ...key, id: 0 }], 1)).rejects.toThrow('key ID is 0');
+});
+
+test('a threshold key is rejected once a witness has been replaced or removed', async () => {
+  const extra = signerKey('e', WITNESS_KEY, generateEd25519());
+  const replaced = policy.replace(group.members[0]!.key.text, extra.text);
+  expect(() => group.open(undefined, replaced)).toThrow("doesn't match the policy's witnesses");
+  const dealt = await dealShares([...group.members.map(({ key }) => key), extra], 3);
+  const removed = `${list}\nthreshold ${dealt.key}`;
+  expect(() => group.open(undefined, removed)).toThrow("doesn't match the policy's witnesses");
+});
+
+test('a threshold key stays valid when witnesses move or are listed in another order', () => {
+  const [first, second, ...rest] = policy.replace('http://a', 'http://moved').split('\n');
+  expect(() => group.open(undefined, [second, first, ...rest].join('\n'))).not.toThrow();
 });

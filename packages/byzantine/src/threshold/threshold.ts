@@ -10,7 +10,7 @@
 
 import { invalidArgument } from 'holdfast/backend';
 import { type Bytes, EMPTY } from 'holdfast/internal';
-import { fromBase64url, toBase64url } from '../base64.ts';
+import { fromBase64url, toBase64, toBase64url } from '../base64.ts';
 import type { VerifierKey } from '../note.ts';
 import { calculate, type Share } from './curve-thread.ts';
 import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './threshold-key.ts';
@@ -38,7 +38,7 @@ export async function dealShares(
   if (places.includes(0))
     throw invalidArgument("A witness's key ID is 0. Create that witness again to get a new key.");
   const { key, secrets } = (await calculate('deal', { needed, places }))!;
-  const threshold = writeThresholdKey(key);
+  const threshold = writeThresholdKey(toBase64(key), witnesses);
   const files = witnesses.map((witness, i): string => {
     const file: ShareFile = { witness: witness.text, threshold, secret: toBase64url(secrets[i]!) };
     return `${JSON.stringify(file)}\n`;
