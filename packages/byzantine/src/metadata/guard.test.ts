@@ -2,10 +2,11 @@
  * Tests the metadata guard with holders, sequencers, and witnesses in one process.
  * `prove witnesses` covers more attacks.
  */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { filesLine, propose } from '#support/metadata.ts';
 import { startLocalGroup } from '#support/witnesses.ts';
 import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
+import { deferred } from '../../../holdfast/src/base/deferred.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy } from '../policy.ts';
@@ -314,4 +315,37 @@ test('a log is refused with other witnesses, and a store without one of its leav
   expect(await stored()).toContainEqual(
     expect.objectContaining({ key: leaf!.key, value: leaf!.value }),
   );
+});
+
+test("readers that ask for a future commit share one recovery, and don't block commits", async () => {
+  const { sequencer, record, orders } = await start();
+  const recover = vi.spyOn(sequencer, 'recover');
+  const flood = () =>
+    Promise.allSettled(
+      Array.from({ length: 1_001 }, () => sequencer.handle('{"atLeast":1e15,"keys":[]}')),
+    );
+  const results = await flood();
+  expect(recover).toHaveBeenCalledTimes(1);
+  expect(results.filter(({ status }) => status === 'rejected')).toMatchObject([
+    { reason: { code: 'resource-exhausted' } },
+  ]);
+  await Promise.all([flood(), record('paid')]);
+  await orders.verify('42.json', 'paid');
+});
+
+test("a reader doesn't share a recovery that may have started before the commit it needs", async () => {
+  const { locks, witnesses, record, log } = await start();
+  const standby = new LogSequencer(locks, witnesses, key);
+  const [started, resumed] = [deferred<void>(), deferred<void>()];
+  vi.spyOn(standby, 'recover').mockImplementationOnce(() => {
+    started.resolve();
+    return resumed.promise;
+  });
+  const early = standby.handle('{"atLeast":1e15}');
+  await started.promise;
+  await record('paid');
+  const late = standby.handle('{"atLeast":2}');
+  resumed.resolve();
+  await early;
+  expect(log.readState(await late).head.number).toBe(2);
 });

@@ -54,6 +54,14 @@ interface Pending {
   readonly updates: readonly Update[];
 }
 
+/** A search for missed commits that's queued but hasn't started yet. */
+interface Refresh {
+  /** The highest commit number that its readers have asked for. */
+  atLeast: number;
+  readers: number;
+  readonly done: Promise<void>;
+}
+
 interface Stored {
   readonly record: StoredRecord | undefined;
   readonly epoch: string;
@@ -95,6 +103,7 @@ export class LogSequencer implements Sequencer {
   readonly #queue = new SerialQueue();
   readonly #supplier: LeafSupplier;
   #waiting = 0;
+  #nextRefresh: Refresh | undefined;
   #state: State | undefined;
 
   constructor(locks: LockClient, group: WitnessGroup, key: SignerKey) {
@@ -122,12 +131,31 @@ export class LogSequencer implements Sequencer {
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
       throw invalidArgument('This is not a valid sequencer request.');
-    if (!this.#state || this.#state.head.number < atLeast)
-      await this.#inTurn(async () => {
-        await this.#catchUp();
-        if (this.#state!.head.number < atLeast) await this.recover();
-      });
+    if (!this.#state || this.#state.head.number < atLeast) await this.#refresh(atLeast);
     return JSON.stringify(this.#prove(keys));
+  }
+
+  /**
+   * Looks for commits that this sequencer has missed. Anyone can ask for a commit that doesn't
+   * exist, so all waiting readers share one place in the queue.
+   */
+  #refresh(atLeast: number): Promise<void> {
+    this.#nextRefresh ??= {
+      atLeast,
+      readers: 0,
+      done: this.#queue.next(async () => {
+        // A reader that arrives from now on may need a commit that this refresh misses.
+        const wanted = this.#nextRefresh!.atLeast;
+        this.#nextRefresh = undefined;
+        await this.#catchUp();
+        if (this.#state!.head.number < wanted) await this.recover();
+      }),
+    };
+    const refresh = this.#nextRefresh;
+    ensureRoom(refresh.readers);
+    refresh.readers++;
+    refresh.atLeast = Math.max(refresh.atLeast, atLeast);
+    return refresh.done;
   }
 
   #prove(keys: readonly string[] | undefined): Pick<Proposal, 'head' | 'proof'> {
@@ -158,11 +186,7 @@ export class LogSequencer implements Sequencer {
   }
 
   async #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#waiting >= WAITING_MAX)
-      throw new HoldfastError(
-        'resource-exhausted',
-        'Too many requests are waiting. Try again later.',
-      );
+    ensureRoom(this.#waiting);
     this.#waiting++;
     return await this.#queue.next(work).finally(() => this.#waiting--);
   }
@@ -289,4 +313,9 @@ export class LogSequencer implements Sequencer {
   toChange(one: Update): Change {
     return leafChange(this.#prefix, one);
   }
+}
+
+function ensureRoom(waiting: number): void {
+  if (waiting < WAITING_MAX) return;
+  throw new HoldfastError('resource-exhausted', 'Too many requests are waiting. Try again later.');
 }
