@@ -7,15 +7,15 @@ import { type Clock, HoldfastError, type Witnesses } from 'holdfast';
 import { invalidArgument, systemClock, systemRandom } from 'holdfast/backend';
 import {
   backoff,
+  type Certificate,
   type Certification,
   type CertifyRequest,
   checkOptions,
   errorMessage,
   type OptionNames,
   SKEW_MS,
-  type VerifiedCertificate,
 } from 'holdfast/internal';
-import { CertificateVerifier } from './admission/certificates.ts';
+import { CertificateVerifier, parseCertificate } from './admission/certificates.ts';
 import { WitnessedLease } from './admission/lease.ts';
 import { tokenAt } from './admission/rules.ts';
 import { parseSecretKey, type SignerKey } from './note.ts';
@@ -135,8 +135,15 @@ export class WitnessGroup implements Witnesses {
     }
   }
 
-  async verify(certificate: string): Promise<VerifiedCertificate> {
-    const verified = await this.#certificates.verify(certificate);
-    return { ...verified, expiresAtMs: verified.expiresAtMs - this.policy.aheadMs };
+  parse(certificate: string): Certificate {
+    return this.#toWallTime(parseCertificate(certificate));
+  }
+
+  async verify(certificate: string): Promise<Certificate> {
+    return this.#toWallTime(await this.#certificates.verify(certificate));
+  }
+
+  #toWallTime(certificate: Certificate): Certificate {
+    return { ...certificate, expiresAtMs: certificate.expiresAtMs - this.policy.aheadMs };
   }
 }

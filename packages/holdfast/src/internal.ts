@@ -43,12 +43,12 @@ export { lockOfPath } from './guard/grants/declared-lock.ts';
 export { checkPlaceholders, matchesLock } from './guard/grants/guard-options.ts';
 export { type CallbackScope, createGuard } from './guard/handle.ts';
 export {
+  type Certificate,
   type Certification,
   type CertifyRequest,
   LEASE_MS_MAX,
   type LeaseClaims,
   SKEW_MS,
-  type VerifiedCertificate,
 } from './model/certification.ts';
 export type { PrivateErrorCodes } from './model/errors.ts';
 export { errorMessage } from './model/errors.ts';

@@ -8,12 +8,12 @@ import { sign, verify } from 'node:crypto';
 import { HoldfastError } from 'holdfast';
 import {
   type Bytes,
+  type Certificate,
   concatBytes,
   EMPTY,
   getUint32,
   type LeaseClaims,
   utf8,
-  type VerifiedCertificate,
 } from 'holdfast/internal';
 import { type AskOptions, askWitnesses } from '../ask.ts';
 import { fromBase64url, toBase64url } from '../base64.ts';
@@ -97,28 +97,39 @@ export async function getCertificate(
   return endorse(claims, signature, holder);
 }
 
+/** Parses a certificate without verifying it. Throws `invalid-proof` if it's malformed. */
+export function parseCertificate(certificate: string): Certificate {
+  const [version, encoded = '', , more] = `${certificate}`.split('.', 4);
+  const claims = version === VERSION && more === undefined && parseClaims(encoded);
+  if (!claims) throw new HoldfastError('invalid-proof', 'This is not a witness certificate.');
+  return {
+    ...claims,
+    isSigned: (message, bytes) => verify(null, message, grantKeyOf(claims), bytes),
+  };
+}
+
 export class CertificateVerifier {
   readonly #policy: Policy;
-  readonly #valid = new RecentResults<VerifiedCertificate>();
+  readonly #valid = new RecentResults<Certificate>();
 
   constructor(policy: Policy) {
     this.#policy = policy;
   }
 
-  /** Does not check the expiry. Errors: `invalid-proof`, `permission-denied`. */
-  verify(certificate: string): Promise<VerifiedCertificate> {
+  /**
+   * Verifies a certificate's signatures, but not its expiration time. Threshold signatures are slow
+   * to verify and anyone can replay an old certificate, so run every other check first. Throws
+   * `invalid-proof` or `permission-denied`.
+   */
+  verify(certificate: string): Promise<Certificate> {
     return this.#valid.get(certificate, () => this.#verify(certificate));
   }
 
-  async #verify(certificate: string): Promise<VerifiedCertificate> {
-    const [version, encoded = '', signature = '', more] = `${certificate}`.split('.', 4);
-    const claims = version === VERSION && more === undefined && parseClaims(encoded);
-    if (!claims) throw new HoldfastError('invalid-proof', 'This is not a witness certificate.');
-    if (!(await isSignedByQuorum(this.#policy, claims, fromBase64url(signature) ?? EMPTY))) {
-      throw new HoldfastError('invalid-proof', 'Too few witnesses signed this certificate.');
-    }
-    const key = grantKeyOf(claims);
-    return { ...claims, isSigned: (message, bytes) => verify(null, message, key, bytes) };
+  async #verify(certificate: string): Promise<Certificate> {
+    const parsed = parseCertificate(certificate);
+    const signature = fromBase64url(certificate.split('.')[2] ?? '') ?? EMPTY;
+    if (await isSignedByQuorum(this.#policy, parsed, signature)) return parsed;
+    throw new HoldfastError('invalid-proof', 'Too few witnesses signed this certificate.');
   }
 }
 

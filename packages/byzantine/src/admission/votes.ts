@@ -8,7 +8,7 @@ import { LIMITS, readPages } from 'holdfast/backend';
 import { LEASE_MS_MAX, type LeaseClaims, SKEW_MS } from 'holdfast/internal';
 import { groupTime, type Policy } from '../policy.ts';
 import { put, remove, type SignerStore, unchanged } from '../signer-store.ts';
-import { CertificateVerifier } from './certificates.ts';
+import { CertificateVerifier, parseCertificate } from './certificates.ts';
 import { type LeaseRequest, readRelease, readRequest } from './messages.ts';
 import {
   admit,
@@ -148,12 +148,17 @@ export class Votes {
     );
   }
 
-  /** Returns its expiry, or 0 if the request shows no valid certificate of its own grant. */
+  /** Returns when the request's certificate expires, or 0 unless it's a live certificate for the same grant. */
   async #checkCertificate({ claims, certificate }: LeaseRequest): Promise<number> {
-    const shown = certificate
-      ? await this.certificates.verify(certificate).catch(() => undefined)
-      : undefined;
-    return shown?.lock === claims.lock && isSameGrant(shown, claims) ? shown.expiresAtMs : 0;
+    if (!certificate) return 0;
+    try {
+      const shown = parseCertificate(certificate);
+      const isLive = this.#readTimes().nowMs < shown.expiresAtMs;
+      if (!isLive || shown.lock !== claims.lock || !isSameGrant(shown, claims)) return 0;
+      return (await this.certificates.verify(certificate)).expiresAtMs;
+    } catch {
+      return 0;
+    }
   }
 
   async #change(

@@ -21,8 +21,8 @@ import {
   lockOfPath,
   matchesLock,
   utf8,
-  type VerifiedCertificate,
 } from 'holdfast/internal';
+import { parseCertificate } from '../admission/certificates.ts';
 import { fromBase64url, toBase64url } from '../base64.ts';
 import type { FileMetadata } from './file-metadata.ts';
 import type { MetadataLog, State } from './log.ts';
@@ -76,13 +76,12 @@ function signedBytes(commit: Omit<Commit, 'signature'>): Bytes {
 }
 
 /**
- * Ignores the expiry of the certificate, or a half-signed commit could never be completed. The fence of the next holder
- * stops a late commit. Errors: `invalid-argument`, `invalid-proof`, `permission-denied`.
+ * Parses a commit and checks that the grant's key signed it. The caller still has to verify the
+ * certificate, but must ignore its expiration time, or a half-signed commit could never be
+ * completed. The next holder's fence stops a stale commit. Throws `invalid-argument` or
+ * `invalid-proof`.
  */
-export async function readCommit(
-  given: unknown,
-  certificates: { verify(certificate: string): Promise<VerifiedCertificate> },
-): Promise<{ commit: Commit; writer: Writer }> {
+export function parseCommit(given: unknown): { commit: Commit; writer: Writer } {
   const { origin, previous, nonce, changes, certificate, signature } = (given ?? {}) as Commit;
   const areTexts = [origin, previous, nonce, certificate, signature].every(
     (one) => typeof one === 'string',
@@ -91,7 +90,7 @@ export async function readCommit(
     throw invalidArgument('This is not a signed commit.');
   }
   const commit = { origin, previous, nonce, changes, certificate, signature };
-  const writer = await certificates.verify(certificate);
+  const writer = parseCertificate(certificate);
   if (writer.isSigned(signedBytes(commit), fromBase64url(signature) ?? EMPTY))
     return { commit, writer };
   throw new HoldfastError('invalid-proof', "This commit wasn't signed with the grant's key.");

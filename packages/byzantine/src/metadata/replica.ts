@@ -27,6 +27,16 @@ interface LastCommit {
   readonly number: number;
 }
 
+interface VoteSteps<T> {
+  /**
+   * Runs the slow checks, and throws if one fails. It's only called for a commit that could still
+   * get this witness's vote, and for one commit at a time, so replays can't keep a witness busy.
+   */
+  verify(): Promise<unknown>;
+  /** Signs the commit. It must store `changes` in the same write as its decision. */
+  sign(changes: readonly Change[]): Promise<T>;
+}
+
 interface Copy {
   /** The stored leaves. They are older than the head until all leaves of the head are here. */
   trie: Trie;
@@ -121,8 +131,8 @@ export class Replica {
   }
 
   /**
-   * Votes for the updates that turn `state` into `trie`. `sign` must store the changes that it gets with its decision.
-   * Errors: `stale-token`; `unavailable` while leaves are missing.
+   * Votes for the updates that turn `state` into `trie`. Throws `stale-token` if the log has moved
+   * on, and `unavailable` while leaves are missing.
    */
   vote<T>(
     {
@@ -130,7 +140,7 @@ export class Replica {
       updates,
       trie,
     }: { readonly state: State; readonly updates: readonly Update[]; readonly trie: Trie },
-    sign: (changes: readonly Change[]) => Promise<T>,
+    { verify, sign }: VoteSteps<T>,
   ): Promise<T> {
     return this.#inTurn(async (copy) => {
       // A witness that is behind follows the proposals that it refuses. Otherwise a busy log would outrun each transfer.
@@ -147,6 +157,7 @@ export class Replica {
           'unavailable',
           'This witness has missed commits and is waiting for the sequencer to send their metadata.',
         );
+      await verify();
       const { origin, line } = this.log;
       const vote: Vote = { origin, generation: line.generation, updates };
       const signed = await sign([put(`${this.#prefix}vote`, JSON.stringify(vote))]).catch(

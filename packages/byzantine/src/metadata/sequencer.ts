@@ -15,7 +15,7 @@ import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import { BODY_BYTES_MAX } from '../requests.ts';
 import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
-import { acceptCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
+import { acceptCommit, CHANGES_MAX, markKey, parseCommit, readMark } from './commit.ts';
 import { leafChange, readLeaves, splitWrites } from './leaves.ts';
 import { type Head, MetadataLog, type State } from './log.ts';
 import { listChanges } from './parts.ts';
@@ -164,8 +164,9 @@ export class LogSequencer implements Sequencer {
   }
 
   async #commit(given: unknown): Promise<string> {
-    const signed = await readCommit(given, this.#group);
+    const signed = parseCommit(given);
     const { commit, writer } = signed;
+    await this.#group.verify(commit.certificate);
     return await this.#inTurn(async () => {
       const stored = await this.#catchUp();
       const { head, trie } = this.#state!;

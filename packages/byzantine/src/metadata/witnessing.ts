@@ -15,7 +15,7 @@ import { parseCheckpoint } from '../checkpoint.ts';
 import { parseNote, type SignerKey, type VerifierKey, verifyNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import type { Witness } from '../witness.ts';
-import { acceptCommit, type Commit, readCommit } from './commit.ts';
+import { acceptCommit, type Commit, parseCommit } from './commit.ts';
 import { type DraftHead, type Head, type MetadataLog, writeHead } from './log.ts';
 import { headKey } from './replica.ts';
 import { hashJson, hashTrie, type Proof, update } from './trie.ts';
@@ -47,7 +47,7 @@ export async function certifyCommit(
 /** The witness computes the new root itself, and signs one checkpoint for each number. */
 export async function handleSignCommit(witness: Witness, request: string): Promise<string> {
   const proposal = parseObject(request);
-  const signed = await readCommit(proposal?.commit, witness.votes.certificates);
+  const signed = parseCommit(proposal?.commit);
   const replica = witness.replicaOf(signed.commit.origin);
   const { log } = replica;
   const state = log.readState(request);
@@ -64,8 +64,12 @@ export async function handleSignCommit(witness: Witness, request: string): Promi
       `This witness has already signed a different commit (number ${last.size}).`,
     );
   };
-  return await replica.vote({ state, updates, trie }, (changes) =>
-    witness.signCheckpoint(next, line, { ensureFollows, changes }),
+  return await replica.vote(
+    { state, updates, trie },
+    {
+      verify: () => witness.votes.certificates.verify(signed.commit.certificate),
+      sign: (changes) => witness.signCheckpoint(next, line, { ensureFollows, changes }),
+    },
   );
 }
 

@@ -25,12 +25,18 @@ export interface Witnesses {
    */
   certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
   /**
+   * Parses a certificate without verifying it, so that you can run cheaper checks before `verify`.
+   * Throws `invalid-proof` if it's malformed.
+   * @internal
+   */
+  parse(certificate: string): Certificate;
+  /**
    * Verifies a certificate's signatures and its holder. Throws `invalid-proof` or
    * `permission-denied` if a check fails. The caller must check the expiration time, which is
    * converted from the group's clock to the wall clock.
    * @internal
    */
-  verify(certificate: string): Promise<VerifiedCertificate>;
+  verify(certificate: string): Promise<Certificate>;
 }
 
 export interface CertifyRequest {
@@ -57,7 +63,7 @@ export interface LeaseClaims {
   readonly expiresAtMs: number;
 }
 
-export interface VerifiedCertificate extends LeaseClaims {
+export interface Certificate extends LeaseClaims {
   /** Checks whether the message was signed with the grant's key. */
   isSigned(message: Bytes, signature: Bytes): boolean;
 }

@@ -4,11 +4,12 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { createServer, type RequestListener } from 'node:http';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { Worker } from 'node:worker_threads';
 import { getRequestListener } from '@hono/node-server';
 import express from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
-import { afterEach, expect, test } from 'vitest';
+import { afterEach, expect, test, vi } from 'vitest';
 import { listening } from '#support/listening.ts';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { eventually, turn } from '#support/waiting.ts';
@@ -124,6 +125,20 @@ test.each([false, true])(
   },
   30_000,
 );
+
+test("replaying a threshold certificate doesn't make the guard run the slow check", async () => {
+  const { guard, guardClock, open, sign } = await start({ isThreshold: true });
+  const request = await sign();
+  using checks = vi.spyOn(Worker.prototype, 'postMessage');
+  expect(await send(guard, alter(request, { method: 'DELETE' }))).toBe(INVALID);
+  expect(checks).not.toHaveBeenCalled();
+  expect(await send(guard, request)).toBe('paid');
+  expect(checks).toHaveBeenCalledTimes(1);
+  await guard.close();
+  guardClock.advance(120_000);
+  expect(await send(await open(), request)).toBe(EXPIRED);
+  expect(checks).toHaveBeenCalledTimes(1);
+}, 30_000);
 
 test('no grant, number, certificate or signature by another key opens the guard', async () => {
   const { guard, grant, sign, acquire } = await start();

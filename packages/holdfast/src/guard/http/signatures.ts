@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import type { Request as Message, Verifier } from 'http-message-signatures';
 import { type Clock, waitAtMost } from '../../base/clock.ts';
-import type { Certification, VerifiedCertificate, Witnesses } from '../../model/certification.ts';
+import type { Certificate, Certification, Witnesses } from '../../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { ensureUnexpired, SignedUse } from '../grants/certified-grant.ts';
 import type { WitnessOption } from '../grants/guard-options.ts';
@@ -129,13 +129,16 @@ export class RequestVerifier {
         'This request needs exactly one signature from a certified grant. Send it with `guardedService(url, { locks, witnesses })`.',
       );
     }
-    const claims = await this.#witnesses.verify(`${headers[TOKEN_HEADER]}`);
+    const certificate = `${headers[TOKEN_HEADER]}`;
+    const claims = this.#witnesses.parse(certificate);
     ensureUnexpired(claims, clock);
     const url = this.#origin + readPath(request);
     const number = await this.#checkSignature(
       { method: request.method ?? '', url, headers },
       claims,
     );
+    // This comes after the other checks, because it can be slow and anyone can replay a certificate.
+    await this.#witnesses.verify(certificate);
     const body = await waitAtMost(
       clock,
       claims.expiresAtMs - clock.wall(),
@@ -148,7 +151,7 @@ export class RequestVerifier {
   }
 
   /** Returns the request's signed sequence number. */
-  async #checkSignature(message: Message, certificate: VerifiedCertificate): Promise<number> {
+  async #checkSignature(message: Message, certificate: Certificate): Promise<number> {
     const { verifyMessage } = await loadLibrary();
     const names = Object.keys(message.headers).filter(
       (name) =>

@@ -24,7 +24,7 @@ import {
   hashContent,
   listFiles,
   listUpdates,
-  readCommit,
+  parseCommit,
   readMark,
   signCommit,
 } from '../../../../src/metadata/commit.ts';
@@ -275,8 +275,7 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
   const witnesses = group.open('alice', { fetch: network });
   const answer = async (request: string): Promise<string> => {
     const { commit } = JSON.parse(request);
-    if (commit)
-      await sequencer.apply({ state: sequencer.state, ...(await readCommit(commit, witnesses)) });
+    if (commit) await sequencer.apply({ state: sequencer.state, ...parseCommit(commit) });
     const { head, trie } = shown ?? sequencer.state;
     return JSON.stringify({ head: head.text, proof: writeProof(trie) });
   };
