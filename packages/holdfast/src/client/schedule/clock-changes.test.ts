@@ -8,8 +8,10 @@ test.each([
   ['* 2 * * SUN', 'America/New_York', '2027-03-14'],
   ['*/10 2 * * *', 'Australia/Lord_Howe', undefined],
   ['*/10 0 * * *', 'Africa/Cairo', '2027-04-30'],
+  ['*/10 23 * * *', 'America/Nuuk', '2027-03-27'],
   // Fixed times run at the change, and other days and hours are not affected.
   ['0,15,30,45 2 * * *', 'Europe/Berlin', undefined],
+  ['0,30 23 * * *', 'America/Nuuk', undefined],
   ['*/15 1-2 * * *', 'Europe/Berlin', undefined],
   ['*/15 2 * * MON', 'Europe/Berlin', undefined],
   ['*/15 2 * * *', 'UTC', undefined],

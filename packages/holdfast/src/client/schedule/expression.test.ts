@@ -25,6 +25,18 @@ test('a time that does not exist runs at the change of clocks, one that exists t
   expect(momentsOf('0 * * * *', ...AUTUMN)).toHaveLength(25);
 });
 
+test.each(['0,30 23 * * *', '15 23 * * SAT'])(
+  '%s runs at midnight when the clocks skip the last hour of the day',
+  (cron) => {
+    const expression = { cron, timeZone: 'America/Nuuk' };
+    const changeMs = Date.UTC(2027, 2, 28, 1);
+    expect(nextMoment(expression, changeMs - 3_600_000)).toBe(changeMs);
+    const [previous, newest] = newestMoments(expression, changeMs, 2);
+    expect(newest).toBe(changeMs);
+    expect(previous).toBeLessThan(changeMs);
+  },
+);
+
 test('the newest moments are those that were the next ones before', () => {
   const half = { cron: '*/30 * * * *', timeZone: BERLIN };
   for (let nowMs: number = AUTUMN[0]; nowMs < AUTUMN[1]; nowMs += 10 * 60_000) {

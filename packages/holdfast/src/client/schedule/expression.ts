@@ -5,12 +5,16 @@
  * A fixed time runs once on days when daylight saving time starts or ends. If 02:30 doesn't exist,
  * it runs at 03:00, and if it occurs twice, it only runs the first time. Expressions with a
  * wildcard or a step in the hour or minute field just follow the local clock.
+ *
+ * We convert fixed times to the time zone ourselves, because `croner` drops a skipped time if the
+ * clocks jump into the next day, as they do in Greenland.
  */
 
 import { Cron } from 'croner';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
+import { DAY_MS, firstMomentAt, isTimeZone, offsetAt } from './time-zones.ts';
 
 /**
  * A cron expression, or an interval such as `{ every: '5m' }`. Intervals are aligned to the Unix
@@ -50,16 +54,18 @@ export function intervalMsOf({ cron }: Expression): number | undefined {
   throw invalidArgument(`every: expected whole seconds, such as '30s' or '5m', got ${ms} ms`);
 }
 
-function idOf({ cron, timeZone }: Expression): string {
-  return JSON.stringify([timeZone, cron]);
+/** Whether a cron expression names its times of day without a wildcard or a step. */
+export function isFixedTime({ cron }: Expression): boolean {
+  const fields = cron.trim().split(/\s+/);
+  const time = fields.slice(0, fields.length > 5 ? 3 : 2).join(' ');
+  return !/[*/?]|@hourly/i.test(time);
 }
 
-function parse(expression: Expression): Cron {
-  const id = idOf(expression);
+function parse({ cron, timeZone }: Expression): Cron {
+  const id = JSON.stringify([timeZone, cron]);
   const known = PARSED.get(id);
   if (known) return known;
-  const { cron, timeZone } = expression;
-  const parsed = new Cron(cron, { timezone: timeZone, paused: true, fixedTimeRule: 'no-wildcard' });
+  const parsed = new Cron(cron, { timezone: timeZone, paused: true });
   if (PARSED.size >= PARSED_MAX) PARSED.clear();
   PARSED.set(id, parsed);
   return parsed;
@@ -69,22 +75,53 @@ function parse(expression: Expression): Cron {
 export function nextMoment(expression: Expression, afterMs: number): number | undefined {
   const intervalMs = intervalMsOf(expression);
   if (intervalMs) return (Math.floor(afterMs / intervalMs) + 1) * intervalMs;
-  return parse(expression).nextRun(new Date(afterMs))?.getTime();
+  if (!isFixedTime(expression)) return nextMatch(expression, afterMs);
+  const { cron, timeZone } = expression;
+  let localMs: number | undefined = afterMs + offsetAt(timeZone, afterMs);
+  for (;;) {
+    localMs = nextMatch({ cron, timeZone: 'UTC' }, localMs);
+    if (localMs === undefined) return undefined;
+    const atMs = firstMomentAt(timeZone, localMs);
+    if (atMs > afterMs) return atMs;
+  }
 }
 
 /** Returns up to `count` of the latest run times at or before `untilMs`, oldest first. */
 export function newestMoments(expression: Expression, untilMs: number, count: number): number[] {
-  const intervalMs = intervalMsOf(expression);
-  if (intervalMs) {
-    const first = Math.floor(untilMs / intervalMs) - count + 1;
-    return Array.from({ length: count }, (_, index) => (first + index) * intervalMs);
+  const moments: number[] = [];
+  for (let limitMs = untilMs; moments.length < count; ) {
+    const atMs = newestMoment(expression, limitMs);
+    if (atMs === undefined) break;
+    moments.unshift(atMs);
+    limitMs = atMs - 1;
   }
+  return moments;
+}
+
+function newestMoment(expression: Expression, untilMs: number): number | undefined {
+  const intervalMs = intervalMsOf(expression);
+  if (intervalMs) return Math.floor(untilMs / intervalMs) * intervalMs;
+  if (!isFixedTime(expression)) return newestMatch(expression, untilMs);
+  const { cron, timeZone } = expression;
+  // If the clocks were just set back, they've already shown a later time than they do now.
+  const offsetMs = Math.max(offsetAt(timeZone, untilMs), offsetAt(timeZone, untilMs - DAY_MS));
+  for (let limitMs = untilMs + offsetMs; ; ) {
+    const localMs = newestMatch({ cron, timeZone: 'UTC' }, limitMs);
+    if (localMs === undefined) return undefined;
+    const atMs = firstMomentAt(timeZone, localMs);
+    if (atMs <= untilMs) return atMs;
+    limitMs = localMs - 1;
+  }
+}
+
+function nextMatch(expression: Expression, afterMs: number): number | undefined {
+  return parse(expression).nextRun(new Date(afterMs))?.getTime();
+}
+
+function newestMatch(expression: Expression, untilMs: number): number | undefined {
   // `previousRuns` excludes its start time and ignores milliseconds.
   const before = new Date(Math.floor(untilMs / 1_000) * 1_000 + 1_000);
-  return parse(expression)
-    .previousRuns(count, before)
-    .map((date) => date.getTime())
-    .reverse();
+  return parse(expression).previousRuns(1, before)[0]?.getTime();
 }
 
 /**
@@ -97,10 +134,7 @@ export function firstRunAfter(expression: Expression, nowMs: number): number {
     throw invalidArgument(`Expected a cron expression, but got ${String(cron)}.`);
   if (intervalMsOf(expression)) return nextMoment(expression, nowMs)!;
   checkDialect(cron);
-  // Validating a time zone is slow, so skip it for cached expressions, whose zone has been used
-  // before.
-  const isKnown = PARSED.has(idOf(expression));
-  if (!isKnown && !isTimeZone(timeZone)) {
+  if (!isTimeZone(timeZone)) {
     throw invalidArgument(
       `Unknown time zone ${JSON.stringify(timeZone)}. Use an IANA name such as "Europe/Berlin".`,
     );
@@ -132,14 +166,5 @@ function checkDialect(cron: string): void {
     throw invalidArgument(
       `${problem}. It looks like AWS syntax, which ends with the year, but here a six-field expression starts with the seconds. Remove the last field.`,
     );
-  }
-}
-
-function isTimeZone(name: unknown): boolean {
-  try {
-    new Intl.DateTimeFormat('en', { timeZone: name as string });
-    return typeof name === 'string';
-  } catch {
-    return false;
   }
 }
