@@ -7,9 +7,12 @@ import { reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 import type { Expression } from './expression.ts';
 
+/** If replicas disagree about the expression, the record has the one from the replica that started last. */
 export interface ScheduleRecord extends Expression {
   /** When the next run is due. Absent if the expression never matches again. */
   readonly nextMs?: number | undefined;
+  /** When replicas with a different expression are next due to run, if there are still any. */
+  readonly otherNextMs?: number | undefined;
   readonly lastRun?: StoredRun | undefined;
   /** When a run last completed. */
   readonly lastCompletedMs?: number | undefined;
@@ -55,9 +58,9 @@ export function parseRecord({ key, value }: StoredRecord): ScheduleRecord {
 function isWellFormed({ lastRun, ...record }: Partial<ScheduleRecord>): boolean {
   const isText = (value: unknown) => typeof value === 'string';
   const isTime = (value: unknown) => typeof value === 'number' && Math.abs(value) <= 8.64e15;
-  const { cron, timeZone, nextMs = 0, lastCompletedMs = 0 } = record;
+  const { cron, timeZone, nextMs = 0, otherNextMs = 0, lastCompletedMs = 0 } = record;
   if (!isFlatObject(record) || ![cron, timeZone].every(isText)) return false;
-  if (![nextMs, lastCompletedMs].every(isTime)) return false;
+  if (![nextMs, otherNextMs, lastCompletedMs].every(isTime)) return false;
   return (
     lastRun === undefined ||
     (isFlatObject(lastRun) &&

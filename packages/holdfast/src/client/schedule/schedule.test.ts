@@ -7,7 +7,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { removeLockSchedule } from '../../operator/schedules.ts';
 import { findStores } from '../../operator/stores.ts';
 import type { LockClient } from '../client.ts';
-import { scheduleKey } from './record.ts';
+import { parseRecord, scheduleKey } from './record.ts';
 import type { Schedule, ScheduleOptions } from './schedule.ts';
 import type { ScheduledRun } from './scheduled-run.ts';
 
@@ -292,6 +292,82 @@ describe('a new expression', () => {
     start(b, { cron: '1,2,4 * * * *' });
     await until(300);
     expect(started()).toEqual([0, 60, 120, 180, 240]);
+  });
+});
+
+describe('a rolling deploy from one expression to another', () => {
+  const [OLD, NEW] = ['0,2,20 * * * *', '10 * * * *'];
+
+  async function deploy(callback: Setup['callback'] = () => {}): Promise<[Schedule, Schedule]> {
+    const old = start(a, { cron: OLD, callback });
+    await until(-20);
+    return [old, start(b, { cron: NEW })];
+  }
+
+  const readRecord = async () => parseRecord((await finish(b.transact((tx) => tx.get(KEY))))!);
+
+  test('keeps the new expression in the record when an old replica runs', async () => {
+    await deploy();
+    await until(130);
+    expect(started()).toEqual([0, 120]);
+    expect(await readRecord()).toMatchObject({ cron: NEW, nextMs: firstMs + 600_000 });
+  });
+
+  test("catches up on the new expression's first run if the new replicas were down", async () => {
+    const [, schedule] = await deploy();
+    await until(130);
+    await finish(schedule.stop());
+    await until(800);
+    start(b, { cron: NEW });
+    await until(810);
+    expect(started()).toEqual([0, 120, 600]);
+  });
+
+  test.each([
+    [0, [0, 0]],
+    [120, [0, 120, 120]],
+  ])(
+    "takes over an old replica's run that's interrupted at second %i",
+    async (second, expected) => {
+      await deploy(({ scheduledAt }) => +scheduledAt < firstMs + second * 1_000 || hang());
+      await until(second + 1);
+      processOf(a).clock.pause();
+      await until(second + 13);
+      expect(started()).toEqual(expected);
+    },
+  );
+
+  test('restores the old expression if the new replicas are gone', async () => {
+    const [, schedule] = await deploy();
+    await until(-10);
+    await finish(schedule.stop());
+    await until(1_210);
+    expect(started()).toEqual([0, 120, 1_200]);
+    expect(await readRecord()).toMatchObject({ cron: OLD, nextMs: firstMs + 3_600_000 });
+  });
+
+  test('keeps the new expression after an old replica has handled a run that both match', async () => {
+    start(a);
+    await until(-20);
+    start(b, { cron: '0 * * * *' });
+    await until(-1);
+    processOf(b).clock.pause();
+    await until(5);
+    processOf(b).clock.resume();
+    await until(190);
+    expect(started()).toEqual([0, 60, 120, 180]);
+    expect(await readRecord()).toMatchObject({ cron: '0 * * * *', nextMs: firstMs + 3_600_000 });
+  });
+
+  test('stops reading the record between runs once the old replicas are gone', async () => {
+    const [old] = await deploy();
+    await until(10);
+    await finish(old.stop());
+    await until(620);
+    const reads = vi.spyOn(b.backend, 'records');
+    await until(4_190);
+    expect(reads).not.toHaveBeenCalled();
+    expect(started()).toEqual([0, 600]);
   });
 });
 

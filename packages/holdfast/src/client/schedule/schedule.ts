@@ -4,6 +4,9 @@
  * Every replica sleeps until a run is due, and then tries the lock. The winner records the run as `running`, calls the
  * callback, and records the result. The others wait for the lock to be free, and read the record again. If it still says
  * `running`, the run was interrupted, and one of them takes it over.
+ *
+ * During a deploy that changes the expression, each replica runs on its own expression. It also wakes up when the other
+ * expression is due, in case it has to take over that run.
  */
 
 import { isTransient } from '../../backend/contract.ts';
@@ -101,6 +104,8 @@ export class Schedule {
   readonly #stopping: LinkedAbort;
   /** This replica knows that no run up to this time is still due, even if the backend loses the record. */
   #handledMs = 0;
+  /** Whether the record has had this replica's expression. If it has another one after that, a newer replica wrote it. */
+  #isRegistered = false;
   #blockedTries = 0;
   #lastProblem: string | undefined;
 
@@ -177,9 +182,10 @@ export class Schedule {
     const { signal } = this.#stopping;
     const stored = await this.#read(signal);
     const record =
-      stored && this.#isOwn(stored)
-        ? this.#adopt(stored)
+      stored && this.#adopt(stored) === stored
+        ? stored
         : await this.#update((own) => own, { signal });
+    this.#isRegistered = true;
     const isRunning = record.lastRun?.state === 'running';
     const nowMs = clock.wall();
     if (!isRunning && (record.nextMs ?? Infinity) > nowMs) return await this.#sleep(record, nowMs);
@@ -199,8 +205,11 @@ export class Schedule {
       if (holders.length === 0) return;
   }
 
-  /** Sleeps until the expression matches again, without contacting the backend. */
-  async #sleep({ nextMs = 0 }: ScheduleRecord, fromMs: number): Promise<void> {
+  /** Sleeps until any replica's expression matches again, without contacting the backend. */
+  async #sleep(
+    { nextMs = 0, otherNextMs = -Infinity }: ScheduleRecord,
+    fromMs: number,
+  ): Promise<void> {
     const { clock } = this.#context;
     this.#handledMs = fromMs;
     if (nextMs > (this.#nextAfter(fromMs + LATE_MS_MAX) ?? Infinity))
@@ -208,7 +217,11 @@ export class Schedule {
         'error',
         `won't run until ${new Date(nextMs).toISOString()}, because a replica's clock was ahead or this replica's clock is behind. Fix the clock, then run: holdfast cron rm ${this.name}`,
       );
-    const untilMs = this.#nextAfter(fromMs) ?? Infinity;
+    // The second check finds a run that started late. If there's still none, the other replicas are gone.
+    const checksMs = [otherNextMs + RETRY_MS, otherNextMs + LATE_MS_MAX].filter(
+      (ms) => ms > fromMs,
+    );
+    const untilMs = Math.min(this.#nextAfter(fromMs) ?? Infinity, ...checksMs);
     for (let nowMs = fromMs; nowMs >= fromMs && nowMs < untilMs; nowMs = clock.wall())
       await sleep(clock, Math.min(untilMs - nowMs, CLOCK_CHECK_MS), this.#stopping.signal);
   }
@@ -361,8 +374,9 @@ export class Schedule {
     const update = async (tx: Transaction) => {
       if (grant) tx.require(grant);
       const stored = await tx.get(key);
-      const record = change(this.#adopt(stored && parseRecord(stored)));
-      const value = JSON.stringify(record);
+      const before = stored && parseRecord(stored);
+      const record = change(this.#adopt(before));
+      const value = JSON.stringify(before ? this.#keepNewerExpression(before, record) : record);
       if (value !== stored?.value) tx.put(key, value);
       return record;
     };
@@ -370,8 +384,8 @@ export class Schedule {
   }
 
   /**
-   * Updates the stored record with this replica's expression and the runs that it knows were
-   * handled. A new expression doesn't catch up on past runs.
+   * Returns the record as this replica sees it, with its own expression and the runs that it knows
+   * were handled. A new expression doesn't catch up on past runs.
    */
   #adopt(stored: ScheduleRecord | undefined): ScheduleRecord {
     const nowMs = this.#context.clock.wall();
@@ -388,7 +402,24 @@ export class Schedule {
       scheduledAtMs,
       endedAtMs,
     );
-    return { ...stored, ...this.#expression, nextMs: this.#nextAfter(fromMs) };
+    return {
+      ...stored,
+      ...this.#expression,
+      nextMs: this.#nextAfter(fromMs),
+      otherNextMs: stored?.nextMs,
+    };
+  }
+
+  /**
+   * Keeps an old replica from writing its expression over a newer one, which would lose the newer
+   * expression's next run. If that run is overdue and a later run has replaced it, the newer
+   * replicas must be gone, so this replica's expression is stored after all.
+   */
+  #keepNewerExpression(stored: ScheduleRecord, own: ScheduleRecord): ScheduleRecord {
+    const { cron, timeZone, nextMs } = stored;
+    const isAbandoned = (own.lastRun?.scheduledAtMs ?? 0) > (nextMs ?? 0) + LATE_MS_MAX;
+    if (!this.#isRegistered || this.#isOwn(stored) || isAbandoned) return own;
+    return { ...own, cron, timeZone, nextMs, otherNextMs: own.nextMs };
   }
 
   #isOwn(record: ScheduleRecord): boolean {
