@@ -83,6 +83,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ended.resolve();
     await holdfast.follow(shop.seat, () => sell('later'));
     expect([countWarnings(), await shop.sales()]).toEqual([1, ['replica', 'later']]);
+    expect(shop.warnings.map(({ message }) => message).join()).toContain('has to stop its work');
   });
 
   test('a signal aborts the wait for a hung callback, and wait: 0 skips it', async () => {

@@ -63,7 +63,7 @@ export class Predecessors {
     if (signal.aborted) throw abortError(signal, 'rejected');
     const [left] = this.#listOlder(grants);
     if (!left) return;
-    const text = `Can't follow "${left.grant.lockName}": an earlier callback that lost this lock is still running in this process, and its writes could pass as the new holder's. Make the callback return when its signal aborts. Until it does, only other processes can follow this lock.`;
+    const text = `Can't follow "${left.grant.lockName}": an earlier callback that lost this lock is still running in this process, and its writes could pass as the new holder's. When its signal aborts, the callback has to stop its work and then return. Don't just stop waiting for that work, as Promise.race does, because it could still write. Until the callback returns, only other processes can follow this lock.`;
     // Many callers treat `not-acquired` as ordinary contention and ignore it, so log the reason
     // too.
     if (!left.isReported) this.#log('warn', text, { isAboutUsage: true });
