@@ -15,7 +15,7 @@ import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import { BODY_BYTES_MAX } from '../requests.ts';
 import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
-import { acceptCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
+import { acceptCommit, CHANGES_MAX, markKey, parseCommit, readMark } from './commit.ts';
 import { leafChange, readLeaves, splitWrites } from './leaves.ts';
 import { type Head, MetadataLog, type State } from './log.ts';
 import { listChanges } from './parts.ts';
@@ -52,6 +52,14 @@ interface Progress {
 interface Pending {
   readonly proposal: Proposal;
   readonly updates: readonly Update[];
+}
+
+/** A search for missed commits that's queued but hasn't started yet. */
+interface Refresh {
+  /** The highest commit number that its readers have asked for. */
+  atLeast: number;
+  readers: number;
+  readonly done: Promise<void>;
 }
 
 interface Stored {
@@ -95,6 +103,7 @@ export class LogSequencer implements Sequencer {
   readonly #queue = new SerialQueue();
   readonly #supplier: LeafSupplier;
   #waiting = 0;
+  #nextRefresh: Refresh | undefined;
   #state: State | undefined;
 
   constructor(locks: LockClient, group: WitnessGroup, key: SignerKey) {
@@ -122,12 +131,31 @@ export class LogSequencer implements Sequencer {
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
       throw invalidArgument('This is not a valid sequencer request.');
-    if (!this.#state || this.#state.head.number < atLeast)
-      await this.#inTurn(async () => {
-        await this.#catchUp();
-        if (this.#state!.head.number < atLeast) await this.recover();
-      });
+    if (!this.#state || this.#state.head.number < atLeast) await this.#refresh(atLeast);
     return JSON.stringify(this.#prove(keys));
+  }
+
+  /**
+   * Looks for commits that this sequencer has missed. Anyone can ask for a commit that doesn't
+   * exist, so all waiting readers share one place in the queue.
+   */
+  #refresh(atLeast: number): Promise<void> {
+    this.#nextRefresh ??= {
+      atLeast,
+      readers: 0,
+      done: this.#queue.next(async () => {
+        // A reader that arrives from now on may need a commit that this refresh misses.
+        const wanted = this.#nextRefresh!.atLeast;
+        this.#nextRefresh = undefined;
+        await this.#catchUp();
+        if (this.#state!.head.number < wanted) await this.recover();
+      }),
+    };
+    const refresh = this.#nextRefresh;
+    ensureRoom(refresh.readers);
+    refresh.readers++;
+    refresh.atLeast = Math.max(refresh.atLeast, atLeast);
+    return refresh.done;
   }
 
   #prove(keys: readonly string[] | undefined): Pick<Proposal, 'head' | 'proof'> {
@@ -136,8 +164,9 @@ export class LogSequencer implements Sequencer {
   }
 
   async #commit(given: unknown): Promise<string> {
-    const signed = await readCommit(given, this.#group);
+    const signed = parseCommit(given);
     const { commit, writer } = signed;
+    await this.#group.verify(commit.certificate);
     return await this.#inTurn(async () => {
       const stored = await this.#catchUp();
       const { head, trie } = this.#state!;
@@ -158,11 +187,7 @@ export class LogSequencer implements Sequencer {
   }
 
   async #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#waiting >= WAITING_MAX)
-      throw new HoldfastError(
-        'resource-exhausted',
-        'Too many requests are waiting. Try again later.',
-      );
+    ensureRoom(this.#waiting);
     this.#waiting++;
     return await this.#queue.next(work).finally(() => this.#waiting--);
   }
@@ -289,4 +314,9 @@ export class LogSequencer implements Sequencer {
   toChange(one: Update): Change {
     return leafChange(this.#prefix, one);
   }
+}
+
+function ensureRoom(waiting: number): void {
+  if (waiting < WAITING_MAX) return;
+  throw new HoldfastError('resource-exhausted', 'Too many requests are waiting. Try again later.');
 }
