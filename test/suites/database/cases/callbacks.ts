@@ -212,7 +212,8 @@ export const CALLBACK_CASES: Case[] = [
         await pause(200);
         hasEnded = true;
       };
-      await fails(holdfast.withLock(a, work), 'unavailable');
+      // Some clients only notice the lost connection when they commit, so the outcome depends on the client.
+      await assert.rejects(holdfast.withLock(a, work), { code: 'unavailable' });
       assert.ok(hasEnded);
       await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
