@@ -3,7 +3,7 @@ import { constants } from 'node:buffer';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { HOSTILE_VALUES, hostileValue } from '#support/thrown-values.ts';
-import { describeError } from '../../packages/holdfast/src/client/schedule/describe-error.ts';
+import { describeError } from '../../packages/holdfast/src/client/report/describe-error.ts';
 import { isStopError } from '../../packages/holdfast/src/client/stopping.ts';
 import * as mongodb from '../../packages/holdfast/src/database/mongodb/errors.ts';
 import * as mysql from '../../packages/holdfast/src/database/mysql/errors.ts';

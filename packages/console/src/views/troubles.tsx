@@ -25,6 +25,7 @@ const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>
   'stalled-job': ['Stalled jobs'],
   'no-worker': ['Jobs with no worker'],
   'rejected-write': ['Rejected write', 'rejections'],
+  'failing-leader': ['Failing leader', 'queue'],
   'failing-schedule': ['Failing schedule', 'schedules'],
   'overdue-schedule': ['Overdue schedule', 'schedules'],
   'long-wait': ['Long wait', 'queue'],

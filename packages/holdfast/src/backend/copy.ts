@@ -37,10 +37,10 @@ export interface Copied {
 }
 
 /**
- * Matches records that expire with their session: rejected writes, summaries, farewells, and HTTP
- * lock requests. They're skipped because the copies would never expire.
+ * Matches records that expire with their session: rejected writes, failing leaders, summaries,
+ * farewells, and HTTP lock requests. They're skipped because the copies would never expire.
  */
-const EPHEMERAL = /\.holdfast\/(rejected|summary|farewell|http)\//;
+const EPHEMERAL = /\.holdfast\/(rejected|failing-leader|summary|farewell|http)\//;
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
   life: 'ttl',

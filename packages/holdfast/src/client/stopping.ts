@@ -10,9 +10,6 @@ const STOP_CODES: readonly string[] = ['cancelled', 'lock-lost', 'closed'];
 
 /** Whether this is an error that a callback normally throws when it's told to stop. */
 export function isStopError(error: unknown, signal: AbortSignal | undefined): boolean {
-  return isAbort(error, signal) || (HoldfastError.is(error) && STOP_CODES.includes(error.code));
-}
-
-export function isAbort(error: unknown, signal: AbortSignal | undefined): boolean {
-  return error === signal?.reason || readText(error, 'name') === 'AbortError';
+  const isAbort = error === signal?.reason || readText(error, 'name') === 'AbortError';
+  return isAbort || (HoldfastError.is(error) && STOP_CODES.includes(error.code));
 }

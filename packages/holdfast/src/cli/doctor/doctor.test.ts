@@ -12,6 +12,7 @@ import { installed } from '#support/servers/daemon.ts';
 import { postgresCommands, startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
 import { connect } from '../../client/client.ts';
+import { createHoldfast } from '../../database/postgres/index.ts';
 import { findingMetrics } from '../../integrations/metrics.ts';
 import { EXIT } from '../exit-codes.ts';
 import { checkClock } from './clock.ts';
@@ -56,6 +57,27 @@ test('the doctor and the metrics name a failing schedule in a namespace', async 
   await locks.close();
   expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
 });
+
+test.skipIf(!installed(...postgresCommands))(
+  'the doctor names a leader that keeps failing in the default setup',
+  async () => {
+    await using postgres = await startPostgres();
+    const pool = new pg.Pool({ connectionString: postgres.url });
+    const holdfast = await createHoldfast(pool, { log: () => {} });
+    const leading = holdfast.election('poller').lead(() => Promise.reject(new Error('no feed')));
+    try {
+      const check = async () =>
+        find((await doctor('--database', postgres.url)).findings, 'failing-leader')?.text;
+      await expect
+        .poll(check, { timeout: 20_000, interval: 500 })
+        .toMatch(/times in a row as the leader of "poller": Error: no feed/);
+    } finally {
+      await holdfast.close();
+      await pool.end();
+      await leading;
+    }
+  },
+);
 
 test('after a restore without a new epoch, the advice is to begin one', () => {
   const [known, backendId] = [[{ token: 9, backendId: 'a' }], 'a'];

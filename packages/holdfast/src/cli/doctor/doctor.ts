@@ -43,8 +43,8 @@ export const command = new Command('doctor')
   holdfast doctor --database mysql://app@db/shop
 
 Checks your setup: versions, clock skew, disk space, file system, connection poolers, latency, the PostgreSQL guard, and whether
-Redis can lose data. It also looks for deadlocks, hot locks, long waits, rejected writes, failing or overdue schedules, stalled
-or failed jobs, and effects in doubt (external calls whose outcome is unknown).
+Redis can lose data. It also looks for deadlocks, hot locks, long waits, rejected writes, failing leaders, failing or overdue
+schedules, stalled or failed jobs, and effects in doubt (external calls whose outcome is unknown).
 
 Each check reports "ok", "warning", or "fault". A fault needs manual intervention, and makes the command exit with ${EXIT.unavailable}.`)
   .option(...NAMESPACE_OPTION)

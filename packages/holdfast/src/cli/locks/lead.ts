@@ -3,7 +3,8 @@
  */
 
 import type { Leadership } from '../../client/primitives/election.ts';
-import { invalidArgument } from '../../model/errors.ts';
+import { errorMessage, invalidArgument } from '../../model/errors.ts';
+import { NonRetryableError } from '../../model/non-retryable.ts';
 import {
   exportUrlToChildren,
   openToLock,
@@ -50,7 +51,10 @@ Point --url or HOLDFAST_URL at the same server on every machine. With kubernetes
     let hasEnded = false;
     const callback = async (leadership: Leadership): Promise<void> => {
       const run = () => (isAddressOnly ? runner.wait(leadership) : runner.run(leadership));
-      hasEnded = await runWithAddresses(leadership, addresses, run);
+      hasEnded = await runWithAddresses(leadership, addresses, run).catch((cause) => {
+        // This machine can't assign the addresses, so exit and leave the election to the others.
+        throw new NonRetryableError(errorMessage(cause), { cause });
+      });
       if (hasEnded) return;
       runner.clear();
       // The command is terminated ahead of the deadline, so this process may still be the leader.
@@ -68,7 +72,8 @@ Point --url or HOLDFAST_URL at the same server on every machine. With kubernetes
       while (!hasEnded && !signal.aborted)
         await locks.election(name).lead(callback, { value, signal });
     } catch (error) {
-      if (runner.exitCode === undefined) throw error;
+      if (runner.exitCode === undefined)
+        throw error instanceof NonRetryableError ? error.cause : error;
     }
     return runner.exitCode!;
   });

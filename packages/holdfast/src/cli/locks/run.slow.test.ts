@@ -329,6 +329,18 @@ test.concurrent('holdfast lead runs the command again after a loss', async (cont
   expect((await ran).code).toBe(4);
 });
 
+test.concurrent("holdfast lead exits if its command can't start", async (context) => {
+  const { holdfast } = workplace(context);
+  expect((await holdfast('lead', 'e', '--', './missing')).code).toBe(127);
+});
+
+test.concurrent("holdfast lead exits if it can't assign its address", async (context) => {
+  const { holdfast } = workplace(context);
+  const { code, said } = await holdfast('lead', 'e', '--address', '192.0.2.1/32 dev missing0');
+  expect(code).not.toBe(0);
+  expect(said).toMatch(/^holdfast: Couldn't add 192.0.2.1/m);
+});
+
 test.concurrent('holdfast lead ends on a signal between two terms', async (context) => {
   const { start, path, untilExists } = workplace(context);
   const { child, ran } = start('lead', 'e', '--', 'sh', '-c', 'touch begun; sleep 600');

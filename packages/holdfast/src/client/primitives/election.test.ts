@@ -5,7 +5,6 @@ import { beginEpoch, NEVER_ARRIVES } from '#support/clients.ts';
 import type { Backend } from '../../backend/contract.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import { BackendWrapper } from '../../testing/backend-wrapper.ts';
 import { faultyBackend } from '../../testing/faults.ts';
 import { LockClient } from '../client.ts';
@@ -40,12 +39,6 @@ describe('an election', () => {
     await locks.election('e').lead(work, { signal: controller.signal });
     expect(terms.length).toBe(3);
     expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
-  });
-
-  it("`lead` doesn't mistake an outage in its callback for a guard outage", async () => {
-    const outage = new HoldfastError('unavailable', 'another backend is down');
-    const work = vi.fn().mockRejectedValueOnce(outage);
-    await expect(connect('a').election('e').lead(work)).rejects.toBe(outage);
   });
 
   it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
@@ -87,20 +80,6 @@ describe('an election', () => {
     );
   });
 
-  it("rejects `lead` with the callback's error, even if it's about another grant or client", async () => {
-    const [locks, closed] = [connect('a'), connect('b')];
-    await closed.close();
-    const printer = await locks.acquire('printer');
-    await printer.release();
-    const failures = [() => printer.ensureHeld(), () => closed.acquire('x')];
-    for (const [i, fail] of failures.entries()) {
-      const work = vi.fn(fail);
-      const leading = locks.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
-      await expect(leading).rejects.toMatchObject({ code: ['lock-lost', 'closed'][i] });
-      expect(work).toHaveBeenCalledTimes(1);
-    }
-  });
-
   it.each([
     [
       new Error('flush failed'),
@@ -138,16 +117,10 @@ describe('an election', () => {
     );
   });
 
-  it('finishes `lead` after the callback resigns, even if it throws', async () => {
-    const locks = connect('a');
-    const work = vi.fn((leadership: Leadership) => leadership.resign());
-    await locks.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
-    const failing = locks.election('e').lead(async (leadership) => {
-      await work(leadership);
-      throw new Error('no paper');
-    });
-    await expect(failing).rejects.toThrow('no paper');
-    expect(work).toHaveBeenCalledTimes(2);
+  it('finishes `lead` after the callback resigns', async () => {
+    const callback = vi.fn((leadership: Leadership) => leadership.resign());
+    await connect('a').election('e').lead(callback);
+    expect(callback).toHaveBeenCalledOnce();
   });
 
   it('ends `lead` when the work stops through its signal after `resign`', async () => {

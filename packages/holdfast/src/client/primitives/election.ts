@@ -8,8 +8,9 @@ import { linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
 import { toText } from '../../base/thrown.ts';
 import { checkWitnesses } from '../../model/certification.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
+import { isNonRetryable } from '../../model/non-retryable.ts';
 import { checkCallback, checkOptions, checkSignal, type OptionNames } from '../../model/options.ts';
 import type { HoldTimeoutOption } from '../../model/timeout.ts';
 import type { Token } from '../../model/token.ts';
@@ -23,7 +24,10 @@ import {
   whileOpen,
   withLimits,
 } from '../limits.ts';
-import { isAbort, isStopError, LATE_CALLBACK_MS } from '../stopping.ts';
+import { describeError } from '../report/describe-error.ts';
+import { HEALTHY_TERM_MS, reportFailingLeader } from '../report/failing-leaders.ts';
+import { parseTtl } from '../session/sessions.ts';
+import { isStopError, LATE_CALLBACK_MS } from '../stopping.ts';
 import {
   type ExclusiveOptions,
   type GuardsOption,
@@ -37,7 +41,8 @@ export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'with
   readonly value?: string | undefined;
 }
 
-export interface LeadOptions extends CampaignOptions, GuardsOption {}
+/** `lead` doesn't take a `waitTimeout`, because it campaigns until you stop it with `signal`. */
+export interface LeadOptions extends Omit<CampaignOptions, 'waitTimeout'>, GuardsOption {}
 
 const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
   ...WAIT_OPTIONS,
@@ -45,7 +50,12 @@ const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
   within: true,
 };
 
-const LEAD_OPTIONS: OptionNames<LeadOptions> = { ...CAMPAIGN_OPTIONS, guards: true };
+const LEAD_OPTIONS: OptionNames<LeadOptions> = {
+  signal: true,
+  value: 'string',
+  within: true,
+  guards: true,
+};
 
 export interface Leader {
   readonly value: string;
@@ -55,8 +65,33 @@ export interface Leader {
   readonly token: Token;
 }
 
-const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale-token'];
-const FENCE_RETRY_MS = 1_000;
+/** Why a term ended early, or never began. */
+interface Interruption {
+  /**
+   * `campaign` covers everything before the callback starts, including the guards. `loss` takes
+   * precedence over `callback`, because a callback that loses its leadership usually throws.
+   */
+  readonly cause: 'campaign' | 'callback' | 'loss';
+  readonly error: unknown;
+  /** How long the callback ran. */
+  readonly ledMs: number;
+}
+
+/** If a campaign fails with one of these codes, the next one would fail in the same way. */
+const SETUP_CODES: readonly ErrorCode[] = [
+  'invalid-argument',
+  'request-too-large',
+  'unsupported',
+  'unauthenticated',
+  'permission-denied',
+  'deadlock',
+  'wrong-lock',
+  'backend-mismatch',
+  'invalid-token',
+  'invalid-proof',
+  'corrupt',
+];
+const FIRST_BACKOFF_MS = 1_000;
 
 export class Election {
   readonly name: string;
@@ -74,7 +109,7 @@ export class Election {
 
   /**
    * Waits until this process is the leader, and returns a leadership that you must resign. Prefer `lead`, which also campaigns
-   * again after a loss.
+   * again after a loss or an error.
    */
   async campaign(options: CampaignOptions = {}): Promise<Leadership> {
     checkOptions(options, CAMPAIGN_OPTIONS);
@@ -83,14 +118,14 @@ export class Election {
   }
 
   /**
-   * Runs the callback once as the leader. Unlike `lead`, it throws `lock-lost` instead of campaigning again if the leadership is
-   * lost.
+   * Runs the callback once as the leader. Unlike `lead`, it never campaigns again. It throws the callback's error, or
+   * `lock-lost` if the leadership is lost.
    */
   async run<T>(
     callback: (leadership: Leadership) => T | Promise<T>,
-    options: LeadOptions & HoldTimeoutOption = {},
+    options: CampaignOptions & GuardsOption & HoldTimeoutOption = {},
   ): Promise<T> {
-    checkOptions(options, { ...LEAD_OPTIONS, holdTimeout: true });
+    checkOptions(options, { ...CAMPAIGN_OPTIONS, guards: true, holdTimeout: true });
     checkCallback(callback);
     const result = await this.#untilDrain(options, ({ value, ...rest }) =>
       runWithLock(this.#context, this.#toTerms(value), { task: { callback }, options: rest }),
@@ -100,10 +135,12 @@ export class Election {
 
   /**
    * Runs the callback while this process is the leader. If the leadership is lost, its signal aborts, and once the callback has
-   * stopped, the process campaigns again.
+   * stopped, the process campaigns again. If the callback throws, `lead` logs the error, resigns, and campaigns again after a
+   * backoff of at most one TTL.
    *
    * Resolves when the callback returns while still leading or after `resign`, when your `signal` aborts, or when the client
-   * closes. Any other error from the callback is thrown, or only logged if your `signal` has aborted.
+   * closes. It only rejects if the callback throws `NonRetryableError`, an argument is invalid, the `within` lock is lost, or
+   * the setup can never work, such as a guard that belongs to another lock.
    *
    * @example
    * await locks.election('poller').lead(async ({ signal }) => {
@@ -152,69 +189,91 @@ export class Election {
     }
   }
 
-  async #lead(
-    callback: (leadership: Leadership) => unknown,
-    { value, ...options }: LeadOptions,
-  ): Promise<void> {
+  async #lead(callback: (leadership: Leadership) => unknown, options: LeadOptions): Promise<void> {
+    const { signal, within } = options;
+    let failures = 0;
     for (;;) {
-      let hasFenceFailed = false;
-      const onFenceFailure = (): void => {
-        hasFenceFailed = true;
-      };
-      /**
-       * Set if the callback throws. We ignore the error's code, because it may be about a different
-       * lock or client.
-       */
-      let failure: { readonly wasLost: boolean } | undefined;
-      let hasResigned: boolean | undefined;
-      const leadOnce = async (leadership: Leadership): Promise<void> => {
-        const cancelWarning = this.#warnIfCallbackContinues(leadership);
-        try {
-          await callback(leadership);
-          hasResigned = leadership.lossReason === 'released';
-        } catch (error) {
-          hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
-          failure = { wasLost: await wasLost(leadership, options.signal) };
-          throw error;
-        } finally {
-          cancelWarning();
-        }
-      };
-      try {
-        const call = { task: { callback: leadOnce }, options, onFenceFailure };
-        await runWithLock(this.#context, this.#toTerms(value), call);
+      const interruption = await this.#leadOnce(callback, options);
+      if (!interruption) return;
+      const { cause, error, ledMs } = interruption;
+
+      const isCancelledFromOutside = within?.held && within.signal.aborted;
+      if (signal?.aborted || isCancelledFromOutside || this.#context.closing()) {
+        if (cause !== 'campaign') this.#logUnlessAbort(error, signal);
         return;
-      } catch (error) {
-        if (hasResigned) return;
-        if (options.signal?.aborted) {
-          if (failure && !failure.wasLost) this.#logUnlessAbort(error, options.signal);
-          return;
-        }
-        if (!failure && HoldfastError.is(error, 'closed')) return;
-        if (hasFenceFailed && (await this.#pauseAfterFence(error, options))) continue;
-        // If the leadership was already lost, treat the error as a consequence of that.
-        const isLost = failure?.wasLost ?? HoldfastError.is(error, 'lock-lost');
-        if (!isLost) throw error;
-        if (this.#context.closing()) return this.#logUnlessAbort(error);
-        if (options.within?.held === false) throw error;
-        this.#context.log('warn', `Lost the leadership of "${this.name}": ${toText(error)}`, {
-          error,
-        });
       }
+      if (isNonRetryable(error)) throw error;
+      // The code of a callback's error tells us nothing, because it may be about another lock.
+      if (cause === 'campaign' && HoldfastError.is(error, ...SETUP_CODES)) throw error;
+      within?.ensureHeld();
+
+      if (ledMs >= HEALTHY_TERM_MS) failures = 0;
+      if (cause === 'loss') this.#logLoss(error);
+      else await this.#backOff(interruption, ++failures, options);
     }
   }
 
   /**
-   * Backs off after a guard fails to fence, or returns false if the error is permanent. We retry
-   * because there would be no leader if every candidate gave up while a resource restarts.
+   * Campaigns, runs the callback until it settles, and resigns. Returns `undefined` if there's
+   * nothing left to do, because the callback finished or resigned, or the client is closed.
    */
-  async #pauseAfterFence(error: unknown, { signal }: LeadOptions): Promise<boolean> {
-    if (!HoldfastError.is(error) || !PASSING_FENCE_CODES.includes(error.code)) return false;
-    const { clock, log } = this.#context;
-    const text = `Campaigning for "${this.name}" again, because a guard couldn't fence off earlier leaders: ${error}`;
+  async #leadOnce(
+    callback: (leadership: Leadership) => unknown,
+    { value, ...options }: LeadOptions,
+  ): Promise<Interruption | undefined> {
+    const { clock } = this.#context;
+    let interruption: Interruption | undefined;
+    let hasLed = false;
+    const serve = async (leadership: Leadership): Promise<void> => {
+      hasLed = true;
+      const startMs = clock.now();
+      const cancelWarning = this.#warnIfCallbackContinues(leadership);
+      try {
+        await callback(leadership);
+        leadership.ensureHeld();
+      } catch (error) {
+        const hasResigned = leadership.lossReason === 'released';
+        if (hasResigned && isStopError(error, leadership.signal)) return;
+        const cause = leadership.held || hasResigned ? 'callback' : 'loss';
+        interruption = { cause, error, ledMs: clock.now() - startMs };
+        throw error;
+      } finally {
+        cancelWarning();
+      }
+    };
+    try {
+      await runWithLock(this.#context, this.#toTerms(value), {
+        task: { callback: serve },
+        options,
+      });
+    } catch (error) {
+      if (hasLed) return interruption;
+      if (HoldfastError.is(error, 'closed')) return undefined;
+      return { cause: HoldfastError.is(error, 'lock-lost') ? 'loss' : 'campaign', error, ledMs: 0 };
+    }
+    return undefined;
+  }
+
+  /** Reports a failure, and waits before the next campaign. Stops waiting early if `lead` has to stop. */
+  async #backOff(
+    { cause, error }: Interruption,
+    failures: number,
+    { signal, within }: LeadOptions,
+  ): Promise<void> {
+    const { clock, log, sessions } = this.#context;
+    const ttlMs = parseTtl(this.#options.ttl ?? sessions.ttlMs);
+    const backoffMs = Math.min(ttlMs, FIRST_BACKOFF_MS * 2 ** (failures - 1));
+    const what = cause === 'callback' ? 'The leader callback' : 'The campaign';
+    const text = `${what} for "${this.name}" failed, so this process will campaign again in ${backoffMs} ms: ${describeError(error)}`;
     log('error', text, { election: this.name, error });
-    await sleep(clock, FENCE_RETRY_MS, signal).catch(() => {});
-    return true;
+    reportFailingLeader(this.#context, this.name, { error, failures, backoffMs });
+    const wait = (limit: AbortSignal) => sleep(clock, backoffMs, limit);
+    await withLimits(this.#context, { signal }, wait, { until: within?.signal }).catch(() => {});
+  }
+
+  #logLoss(error: unknown): void {
+    const text = `Lost the leadership of "${this.name}": ${toText(error)}`;
+    this.#context.log('warn', text, { error });
   }
 
   /**
@@ -293,21 +352,4 @@ export class Leadership extends Grant {
 
   /** Steps down, so that the next candidate becomes the leader. It's safe to call twice. */
   readonly resign = (): Promise<void> => this.release();
-}
-
-/**
- * Checks whether the leadership was lost. If it still looks held, this asks the backend, because a
- * guard may reject a write before the session notices that an operator deleted the lock request.
- */
-async function wasLost(leadership: Leadership, signal: AbortSignal | undefined): Promise<boolean> {
-  if (leadership.held) {
-    const { context, session, lockRequest } = leadership;
-    const check = (limit: AbortSignal) =>
-      session.send({ type: 'write', expect: [], holds: lockRequest.holds, changes: [] }, limit);
-    const response = await withLimits(context, { waitTimeout: 0, signal }, check).catch(
-      () => undefined,
-    );
-    if (leadership.held) return response?.type === 'not-held';
-  }
-  return leadership.lossReason !== 'released';
 }

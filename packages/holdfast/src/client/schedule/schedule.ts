@@ -21,9 +21,9 @@ import type { LogLevel } from '../log.ts';
 import { createLock } from '../primitives/lock.ts';
 import type { Lockable } from '../primitives/lockable.ts';
 import { type Transaction, transact } from '../primitives/transact.ts';
+import { describeError } from '../report/describe-error.ts';
 import type { ScheduledRunEnd } from '../report/instrumentation.ts';
 import { checkExpression } from './check.ts';
-import { describeError } from './describe-error.ts';
 import {
   type Expression,
   LATE_MS_MAX,

@@ -17,7 +17,14 @@ const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
 
-const NO_LOCKS = { atMs: 0, queues: [], contention: [], schedules: [], rejections: [] };
+const NO_LOCKS = {
+  atMs: 0,
+  queues: [],
+  contention: [],
+  schedules: [],
+  rejections: [],
+  failingLeaders: [],
+};
 
 const latest = new WeakMap<Stores, { readonly result: Promise<Diagnosis>; untilMs: number }>();
 

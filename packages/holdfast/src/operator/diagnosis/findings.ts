@@ -5,6 +5,7 @@
 
 import type { Queue } from '../../backend/contract.ts';
 import { requesterName } from '../../client/report/describe-queue.ts';
+import type { FailingLeaderRecord } from '../../client/report/failing-leader-record.ts';
 import type { RejectionRecord } from '../../client/report/rejection-record.ts';
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { JobState } from '../../model/jobs.ts';
@@ -34,6 +35,8 @@ export const ADVICE = {
     'Start a process that defines this job type in this namespace. The jobs will wait until then. If the name is a typo, cancel them.',
   'rejected-write':
     'Your data is safe. Check whether that process froze for a long time, or whether the TTL is too short.',
+  'failing-leader':
+    'Fix the cause of the error. The candidates keep retrying, and this warning clears about a minute after the last failure.',
   'failing-schedule':
     "Fix the cause of the error. A failed run isn't retried, but the next one starts as scheduled.",
   'overdue-schedule':
@@ -48,6 +51,7 @@ export type FindingKind = keyof typeof ADVICE;
 export const PASSING_KINDS: readonly FindingKind[] = [
   'deadlock',
   'rejected-write',
+  'failing-leader',
   'failing-schedule',
   'long-wait',
   'hot-lock',
@@ -68,7 +72,7 @@ export type Remedy =
 export interface Finding {
   readonly kind: FindingKind;
   /**
-   * What the finding is about: a lock (including its namespace), a schedule, a resource, a job
+   * What the finding is about: a lock or an election (including its namespace), a schedule, a resource, a job
    * type, or the ID of an effect that has no job.
    */
   readonly name: string;
@@ -94,6 +98,7 @@ export interface Observations {
   readonly schedules: readonly LockSchedule[];
   /** Newest first. */
   readonly rejections: readonly (RejectionRecord & { readonly token: Token })[];
+  readonly failingLeaders: readonly FailingLeaderRecord[];
 }
 
 export interface Lasting {
@@ -115,6 +120,7 @@ export function listFindings(seen: Observations): Finding[] {
     ...rejections
       .filter(({ lastMs }) => atMs - lastMs < RECENT_REJECTION_MS)
       .map(describeRejection),
+    ...seen.failingLeaders.map(describeFailingLeader),
     ...schedules.flatMap(checkFailure),
     ...schedules.flatMap((one) => checkOverdue(one, atMs)),
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
@@ -166,6 +172,11 @@ function describeRejection({
     name: resource,
     text: `"${resource}" rejected ${who}${times > 1 ? ` ${times} times` : ''}${after}`,
   };
+}
+
+function describeFailingLeader({ name, holder, failures, error }: FailingLeaderRecord): Finding {
+  const text = `${holder} has failed ${failures} times in a row as the leader of "${name}": ${error}`;
+  return { kind: 'failing-leader', name, text };
 }
 
 /**

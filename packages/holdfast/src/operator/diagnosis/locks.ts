@@ -7,6 +7,10 @@ import { readPages } from '../../backend/pages.ts';
 import { isFlatObject, parseObject } from '../../base/text.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
+import {
+  failingLeaderKey,
+  parseFailingLeaders,
+} from '../../client/report/failing-leader-record.ts';
 import { scheduleKey } from '../../client/schedule/record.ts';
 import { errorMessage } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
@@ -72,7 +76,7 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
         });
     // Take the time before reading, so that a slow survey doesn't make locks look stuck.
     const atMs = clock.wall();
-    const [queues, contention, records, rejections] = await Promise.all([
+    const [queues, contention, records, rejections, failingLeaders] = await Promise.all([
       readAll('locks', namespace, async (query) => {
         // A long list can take seconds on a busy backend. If we retried halfway through, neither
         // attempt would finish in time.
@@ -87,12 +91,13 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
         parseSchedules(records, namespace),
       ),
       readRecords('rejected writes', namespace + reservedKey('rejected', ''), parseRejections),
+      readRecords('failing leaders', failingLeaderKey(namespace, ''), parseFailingLeaders),
     ]);
     if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
       gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
     const locks = new Map(queues.map((queue) => [queue.name, queue]));
     const schedules = records.map((one) => withState(one, locks.get(namespace + one.name), atMs));
-    const seen = { atMs, queues, contention, schedules, rejections };
+    const seen = { atMs, queues, contention, schedules, rejections, failingLeaders };
     return { ...seen, findings: listFindings(seen), gaps, incomplete, unlisted };
   });
 }

@@ -1,4 +1,4 @@
-/** Turns whatever a scheduled callback throws into a short string for the record and the log. */
+/** Turns whatever a background callback throws into a short string for a record and the log. */
 import { toText } from '../../base/thrown.ts';
 import { HoldfastError } from '../../model/errors.ts';
 

@@ -1,0 +1,173 @@
+/** Tests how `lead` carries on after an error, and when it gives up. */
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { eventually, turn } from '#support/waiting.ts';
+import { openMemoryBackend } from '../../backend/memory.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { NonRetryableError } from '../../model/non-retryable.ts';
+import { survey } from '../../operator/diagnosis/locks.ts';
+import { LockClient } from '../client.ts';
+import type { Leadership } from './election.ts';
+
+function setUp(ttl = '10s') {
+  const clock = new ManualClock();
+  const backend = openMemoryBackend({ clock });
+  const errors: string[] = [];
+  const log = (level: string, message: string) => level === 'error' && errors.push(message);
+  const locks = new LockClient(backend, { clock, log, ttl, holder: 'ada', namespace: 'shop/' });
+  onTestFinished(() => locks.close().then(() => backend.close()));
+  return {
+    clock,
+    errors,
+    locks,
+    election: locks.election('e'),
+    untilFailures: (count: number) => eventually(() => errors.length >= count, 'the failures'),
+    /** Advances the clock in small steps, so that sessions get renewed along the way. */
+    async elapse(seconds: number): Promise<void> {
+      for (let step = 0; step < seconds * 2; step++) {
+        await turn();
+        clock.advance(500);
+      }
+      await turn();
+    },
+  };
+}
+
+function fail(): never {
+  throw new Error('no feed');
+}
+
+function untilAborted({ signal }: Leadership): Promise<unknown> {
+  return new Promise((resolve) => signal.addEventListener('abort', resolve));
+}
+
+test.each([
+  new Error('no feed'),
+  new HoldfastError('unavailable', 'The database is restarting.'),
+  new HoldfastError('lock-lost', 'Another lock was lost.'),
+  new HoldfastError('closed', 'Another client was closed.'),
+  new HoldfastError('invalid-argument', 'Another call was invalid.'),
+])('logs the error, resigns, and leads again after the callback throws %s', async (error) => {
+  const { election, errors, untilFailures, elapse } = setUp();
+  const callback = vi.fn().mockRejectedValueOnce(error);
+  const leading = election.lead(callback);
+  await untilFailures(1);
+  expect(errors).toEqual([expect.stringContaining(error.message)]);
+  expect(await election.leader()).toBeUndefined();
+  expect(callback).toHaveBeenCalledOnce();
+
+  await elapse(1);
+  await leading;
+  expect(callback).toHaveBeenCalledTimes(2);
+});
+
+test('leads again after a callback that resigns on its way out throws', async () => {
+  const { election, elapse } = setUp();
+  const callback = vi.fn().mockImplementationOnce(({ resign }) => resign().then(fail));
+  await Promise.all([election.lead(callback), elapse(1)]);
+  expect(callback).toHaveBeenCalledTimes(2);
+});
+
+test('doubles the backoff up to one TTL, and starts over after a term that lasted', async () => {
+  const { election, clock, elapse } = setUp('5s');
+  const startsMs: number[] = [];
+  const leading = election.lead(async () => {
+    const term = startsMs.push(clock.now());
+    if (term === 6) await new Promise<void>((wake) => clock.wakeAt(clock.now() + 60_000, wake));
+    if (term < 7) fail();
+  });
+  await Promise.all([leading, elapse(80)]);
+  const gapsMs = startsMs.slice(1).map((startMs, index) => startMs - startsMs[index]!);
+  expect(gapsMs).toEqual([1_000, 2_000, 4_000, 5_000, 5_000, 61_000]);
+});
+
+test("doesn't campaign again until the callback has settled", async () => {
+  const { election, locks, elapse } = setUp();
+  let finish = (): void => {};
+  const callback = vi.fn().mockImplementationOnce(async () => {
+    await locks.forceRelease('e', { reason: 'a test' });
+    await new Promise<void>((resolve) => (finish = resolve));
+    fail();
+  });
+  const leading = election.lead(callback);
+  await elapse(30);
+  expect(await election.leader()).toBeUndefined();
+  finish();
+  await leading;
+  expect(callback).toHaveBeenCalledTimes(2);
+});
+
+test('resigns and rejects when the callback throws NonRetryableError', async () => {
+  const { election } = setUp();
+  const error = new NonRetryableError('The feed is gone.');
+  await expect(election.lead(() => Promise.reject(error))).rejects.toBe(error);
+  expect(await election.leader()).toBeUndefined();
+});
+
+test('campaigns again after a guard throws an error of its own', async () => {
+  const { election, elapse } = setUp();
+  const fence = vi.fn().mockRejectedValueOnce(new Error('connection refused'));
+  const callback = vi.fn();
+  await Promise.all([election.lead(callback, { guards: [{ fence }] }), elapse(1)]);
+  expect(callback).toHaveBeenCalledOnce();
+});
+
+test.each([{ waitTimeout: '1s' }, { guards: ['none'] }, { within: 'none' }, { value: 1 }])(
+  'rejects the invalid options %j instead of retrying',
+  async (options) => {
+    const leading = setUp().election.lead(() => {}, options as never);
+    await expect(leading).rejects.toMatchObject({ code: 'invalid-argument' });
+  },
+);
+
+test.each(['signal', 'close', 'drain'])('resolves during a backoff on %s', async (how) => {
+  const { election, locks, untilFailures, errors } = setUp();
+  const stop = new AbortController();
+  const leading = election.lead(fail, { signal: stop.signal });
+  await untilFailures(1);
+  if (how === 'signal') stop.abort();
+  else await locks.close(how === 'drain' ? { drain: '5s' } : {});
+  await leading;
+  expect(errors).toHaveLength(1);
+});
+
+test('rejects during a backoff when the enclosing lock is lost', async () => {
+  const { election, locks, untilFailures } = setUp();
+  const leading = election.lead(fail, { within: await locks.acquire('outer') });
+  const rejection = expect(leading).rejects.toMatchObject({ code: 'lock-lost' });
+  await untilFailures(1);
+  await locks.forceRelease('outer', { reason: 'a test' });
+  await rejection;
+});
+
+test('resolves when the call that holds the enclosing lock is cancelled', async () => {
+  const { election, locks } = setUp();
+  const stop = new AbortController();
+  const callback = vi.fn(({ signal }: Leadership) => {
+    stop.abort();
+    signal.throwIfAborted();
+  });
+  await locks.withLock('outer', (within) => election.lead(callback, { within }), {
+    signal: stop.signal,
+  });
+  expect(callback).toHaveBeenCalledOnce();
+});
+
+test('reports a leader that keeps failing in one record, until it has recovered', async () => {
+  const { election, locks, elapse } = setUp();
+  const findings = async () => (await survey(locks.context)).findings;
+  const callback = vi.fn<(leadership: Leadership) => unknown>(fail);
+  const leading = election.lead(callback);
+  await elapse(2);
+  expect(await findings()).toEqual([]);
+
+  await elapse(100);
+  const text = 'ada has failed 13 times in a row as the leader of "shop/e": Error: no feed';
+  expect(await findings()).toEqual([{ kind: 'failing-leader', name: 'shop/e', text }]);
+
+  callback.mockImplementation(untilAborted);
+  await elapse(70);
+  expect(await findings()).toEqual([]);
+  await locks.close();
+  await leading;
+});
