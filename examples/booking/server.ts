@@ -17,7 +17,7 @@ const { DATABASE_URL, ADMIN_PASSWORD, PORT = 3001, REPLICA = 'replica-1' } = pro
 if (!ADMIN_PASSWORD) throw new Error('Set ADMIN_PASSWORD, or run npm start to generate one.');
 
 const pool = new pg.Pool({ connectionString: DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const orm = drizzle(pool);
 const holdfast = await createHoldfast(orm, { ttl: '5s', holder: REPLICA });
 
@@ -76,6 +76,5 @@ process.once('SIGTERM', async () => {
   // In-flight requests still need `holdfast`, so give them ten seconds to finish first.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await holdfast.close({ drain: '10s' });
-  await pool.end();
   process.exit();
 });

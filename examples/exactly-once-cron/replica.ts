@@ -5,7 +5,7 @@ import pg from 'pg';
 const replica = process.argv[2] ?? 'red';
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool, { ttl: '3s' });
 
 // There's deliberately no unique index, so a duplicate run would show up as a second row.
@@ -20,6 +20,6 @@ holdfast.schedule('payouts', '*/2 * * * * *', async (tx, { scheduledAt }) => {
 
 async function shutDown(): Promise<void> {
   await holdfast.close({ drain: '20s' });
-  await pool.end();
+  process.exit();
 }
 process.once('SIGINT', shutDown).once('SIGTERM', shutDown);

@@ -18,7 +18,8 @@ class SlowQueue<Tx> extends HoldfastQueue<Tx> {
 
 const Queue = process.argv.includes('--slow') ? SlowQueue : HoldfastQueue;
 const name = getRandomKey('queue');
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error);
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+pool.on('error', (error) => console.error(error.message));
 const guards: Holdfast<pg.PoolClient>[] = [];
 
 await testMessageQueue(

@@ -29,7 +29,8 @@ const remote = createServer(async (request, response) => {
 await once(remote.listen(0, '127.0.0.1'), 'listening');
 const remoteUrl = `http://127.0.0.1:${(remote.address() as AddressInfo).port}`;
 
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error);
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool);
 const federation = createFederation<void>({
   kv: new MemoryKvStore(),

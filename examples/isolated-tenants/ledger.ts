@@ -7,7 +7,7 @@ import pg from 'pg';
 
 const port = Number(process.env.PORT ?? 8080);
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool);
 
 // The first lock also ties the guard to this database's own lock backend.

@@ -6,7 +6,7 @@ const CUSTOMERS = ['ada', 'ben', 'eva'];
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool, { ttl: '3s' });
 await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists bills (month text, customer text, payment text)'),
@@ -48,5 +48,5 @@ console.log('waits for the first of the month');
 
 process.once('SIGTERM', async () => {
   await holdfast.close({ drain: '20s' });
-  await pool.end();
+  process.exit();
 });

@@ -13,7 +13,7 @@ const PAGES = 20;
 const { PORT = '3000' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool, { ttl: '3s' });
 await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists products (name text)'),
@@ -66,5 +66,5 @@ process.once('SIGTERM', async () => {
   // In-flight requests still need `holdfast`, so give them ten seconds to finish first.
   await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await holdfast.close({ drain: '15s' });
-  await pool.end();
+  process.exit();
 });

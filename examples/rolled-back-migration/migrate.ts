@@ -31,7 +31,7 @@ await locks.election('migration').run(
 
 async function open(connectionString: string) {
   const pool = new pg.Pool({ connectionString, allowExitOnIdle: true });
-  pool.on('error', console.error);
+  pool.on('error', (error) => console.error(error.message));
   await pool.query('create table if not exists price as select 20 as euros');
   return await createHoldfast(pool, { lock: 'migration' });
 }

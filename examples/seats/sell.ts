@@ -8,7 +8,7 @@ const customer = process.argv[3] ?? 'ada';
 
 await using locks = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool, { locks });
 await holdfast.withLock('schema', (tx) =>
   tx.query('create table if not exists sales (seat int, customer text)'),

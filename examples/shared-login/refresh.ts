@@ -5,7 +5,7 @@ import pg from 'pg';
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-pool.on('error', console.error);
+pool.on('error', (error) => console.error(error.message));
 const holdfast = await createHoldfast(pool, { ttl: '3s' });
 await holdfast.withLock('schema', (tx) =>
   tx.query("create table if not exists login as select 1 as version, 'first-login' as token"),
