@@ -16,6 +16,8 @@ export interface TcpProxy extends AsyncDisposable {
   reset(): void;
   /** Like `cut`, but keeps them open and forwards no more data. */
   silence(at?: number): void;
+  /** The next this many connections are accepted, but never get a response. Each one lowers the count. */
+  connectionsToHang: number;
   /** The bytes that were sent into silenced connections. A full buffer stops the count. */
   readonly swallowedBytes: number;
   /** New connections are refused while this many are open. There's no limit by default. */
@@ -59,6 +61,11 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       });
       (delayMs > 0 ? one.pipe(delay(delayMs)) : one).pipe(other);
     }
+    if (proxy.connectionsToHang > 0) {
+      proxy.connectionsToHang--;
+      proxy.silence(pairs.size - 1);
+      return;
+    }
     let answeredBytes = -1;
     inbound.on('data', (chunk: Buffer) => {
       if (outbound.bytesRead > answeredBytes) proxy.roundTrips++;
@@ -88,6 +95,7 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       return pairs.size;
     },
     connectionsMax: Number.POSITIVE_INFINITY,
+    connectionsToHang: 0,
     refused: 0,
     lostAnswers: 0,
     roundTrips: 0,

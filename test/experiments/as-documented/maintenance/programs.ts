@@ -1,0 +1,201 @@
+/** The long-running programs in the docs, and how to tell that each one is making progress. */
+import { execFileSync, spawnSync } from 'node:child_process';
+import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs';
+import { get } from 'node:http';
+import { join, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { findBlocks } from '../../../../scripts/markdown.ts';
+import { installPacked } from '../../../../scripts/packed.mjs';
+import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
+import { replaceOnce } from '../tutorials/reader.ts';
+import type { Counter, Program } from './deployment.ts';
+
+/** The last commit of 1.0.0-rc.4. */
+const RC4 = 'd82cb241dc45628d44c16ffa6ca81bd5ddacc179';
+const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client', 'tsx'];
+
+/** The two functions that the jobs guide leaves to the reader. */
+const JOB_PREAMBLE = `
+const download = (file, page) => new Promise((resolve) => setTimeout(resolve, 1000, [\`\${file} \${page}\`]));
+const insert = (tx, rows) => tx.query('insert into pages select unnest($1::text[])', [rows]);
+`;
+
+export function installCurrent(project: string): Promise<void> {
+  return installPacked(project, PACKAGES);
+}
+
+/** Installs the sources of rc.4 from the Git history. */
+export function installControl(project: string): void {
+  const library = join(project, 'node_modules/holdfast');
+  mkdirSync(library, { recursive: true });
+  const input = readHistory('archive', `${RC4}:packages/holdfast`);
+  execFileSync('tar', ['-x', '-C', library], { input });
+  symlinkSync(resolve('node_modules'), join(library, 'node_modules'));
+  symlinkSync(resolve('node_modules/pg'), join(project, 'node_modules/pg'));
+}
+
+export function readControl(): Program {
+  const program = readQuickStart(String(readHistory('show', `${RC4}:README.md`)));
+  return { ...program, name: 'README on rc.4', args: [...SOURCE_FLAGS, 'app.mjs'] };
+}
+
+export function readPrograms(): Program[] {
+  return [
+    readQuickStart(readFileSync('README.md', 'utf8')),
+    readTutorialWorker(),
+    readLeader(),
+    readRedisLeader('postgres'),
+    readRedisLeader('redis'),
+    readSchedule(undefined),
+    readSchedule('postgres'),
+    readSchedule('redis'),
+    readJob(),
+    readService(),
+  ];
+}
+
+function readQuickStart(page: string): Program {
+  return {
+    name: 'README',
+    faulted: 'postgres',
+    files: { 'app.mjs': findBlock(page, '// app.mjs') },
+    args: ['app.mjs'],
+    ordinaryOutput: /^(Leading with|Report for) /,
+    counters: { polls: countRows('polls'), reports: countRows('reports') },
+  };
+}
+
+function readTutorialWorker(): Program {
+  const files = readFiles('start/postgres', 'schema.ts', 'db.ts', 'worker.ts');
+  const timer = 'setTimeout(shutDown, 10_000); // leave this out in a real service';
+  return {
+    name: 'start/postgres',
+    note: "leaves out the 10-second timer, as the program's comment says to do in a service",
+    faulted: 'postgres',
+    files: { ...files, 'worker.ts': replaceOnce(files['worker.ts']!, timer, '') },
+    args: withTsx('worker.ts'),
+    tables: 'create table bills (due timestamp not null)',
+    counters: { bills: countRows('bills') },
+  };
+}
+
+function readLeader(): Program {
+  return {
+    name: 'guides/leader',
+    faulted: undefined,
+    files: readFiles('guides/leader', 'poller.ts'),
+    args: withTsx('poller.ts'),
+    ordinaryOutput: /^\d+ leads$/,
+    counters: {
+      polls: ({ folder }) => {
+        const log = join(folder, 'feed/log');
+        return existsSync(log) ? statSync(log).size : 0;
+      },
+    },
+  };
+}
+
+function readRedisLeader(faulted: 'postgres' | 'redis'): Program {
+  return {
+    name: `guides/redis-and-postgres (${faulted})`,
+    note: `the faults hit ${faulted}, while the other server stays up`,
+    faulted,
+    files: readFiles('guides/redis-and-postgres', 'poller.ts'),
+    args: withTsx('poller.ts'),
+    ordinaryOutput: /^Leading with /,
+    counters: { polls: countRows('polls') },
+  };
+}
+
+function readSchedule(faulted: Program['faulted']): Program {
+  const page = readFileSync('docs/guides/schedules.md', 'utf8');
+  let code = findBlock(page, '// billing.ts') + findBlock(page, 'for (const signal of');
+  code = replaceOnce(code, "'0 2 1 * *'", "{ every: '5s' }");
+  code = replaceOnce(code, ", { timeZone: 'Europe/Berlin' }", '');
+  const variable = faulted && { postgres: 'DATABASE_URL', redis: 'REDIS_URL' }[faulted];
+  if (variable) code = replaceOnce(code, "'./locks'", `process.env.${variable}`);
+  const ordinaryOutput = /^billing for /;
+  return {
+    name: `guides/schedules (${faulted ?? 'directory'})`,
+    note: `uses the page's 5-second interval and signal handler${variable ? `, and connects to ${variable}` : ''}`,
+    faulted,
+    files: { 'billing.ts': code },
+    args: withTsx('billing.ts'),
+    ordinaryOutput,
+    counters: {
+      runs: ({ replicas }) =>
+        replicas.flatMap(({ lines }) => lines).filter((line) => ordinaryOutput.test(line)).length,
+    },
+  };
+}
+
+function readJob(): Program {
+  const code = readFiles('guides/jobs', 'import.ts')['import.ts'];
+  const enqueue = "await imports.enqueue({ file: 'catalog.csv' }, { id: 'january' });";
+  return {
+    name: 'guides/jobs',
+    note: 'adds the `download` and `insert` functions that the page leaves out, and enqueues one job',
+    faulted: 'postgres',
+    files: { 'import.ts': JOB_PREAMBLE + code + enqueue },
+    args: withTsx('import.ts'),
+    tables: 'create table pages (line text primary key)',
+    counters: { pages: countRows('pages') },
+  };
+}
+
+function readService(): Program {
+  return {
+    name: 'production/service',
+    faulted: 'postgres',
+    files: readFiles('production/service', 'service.ts'),
+    args: withTsx('service.ts'),
+    counters: {
+      heartbeats: countRows("holdfast_guard.jobs where state = 'completed'"),
+      scrapes: countHealthyScrapes(),
+    },
+  };
+}
+
+function countRows(source: string): Counter {
+  return async ({ database }) =>
+    Number((await database.query(`select count(*) from ${source}`)).rows[0].count);
+}
+
+/** Counts the times that every running replica's metrics said that it could read the database. */
+function countHealthyScrapes(): Counter {
+  let count = 0;
+  const scrape = (socketPath: string) =>
+    new Promise<string>((resolve, reject) => {
+      const options = { socketPath, agent: false, signal: AbortSignal.timeout(15_000) };
+      get(options, (response) => resolve(text(response))).on('error', reject);
+    });
+  return async ({ replicas }) => {
+    const running = replicas.filter(({ exit }) => exit === undefined);
+    const pages = await Promise.all(running.map(({ socketPath }) => scrape(socketPath)));
+    if (pages.every((page) => page.includes('holdfast_findings{kind="unread"} 0'))) count++;
+    return count;
+  };
+}
+
+function withTsx(file: string): string[] {
+  return ['--import', 'tsx', file];
+}
+
+function readFiles(name: string, ...files: readonly string[]): Record<string, string> {
+  const page = readFileSync(`docs/${name}.md`, 'utf8');
+  return Object.fromEntries(files.map((file) => [file, findBlock(page, `// ${file}`)]));
+}
+
+function findBlock(page: string, start: string): string {
+  const block = findBlocks(page).find(({ code }) => code.startsWith(start));
+  if (!block) throw new Error(`No code block starts with "${start}".`);
+  return block.code;
+}
+
+function readHistory(...args: readonly string[]): Buffer {
+  const { status, stdout, stderr } = spawnSync('git', args, { maxBuffer: 2 ** 28 });
+  if (status === 0) return stdout;
+  throw new Error(
+    `The control needs commit ${RC4} from the Git history. In a shallow clone, run "git fetch --unshallow" first: ${stderr}`,
+  );
+}
