@@ -54,7 +54,7 @@ export interface Deployment {
 
 const POLL_MS = 500;
 
-/** Starts the replicas in a new folder inside `project`, with a database of their own. */
+/** Starts the replicas in a new folder inside `project`, with a separate database. */
 export async function deploy(
   context: Context,
   program: Program,
@@ -122,7 +122,7 @@ interface Watch {
 
 /**
  * Watches until every counter is rising steadily, and returns the longest time that any of them
- * stood still, starting from now. Throws if one of them stands still for longer than `pauseMsMax`.
+ * stalled, starting from now. Throws if one of them stalls for longer than `pauseMsMax`.
  */
 export async function measureLongestPause(deployment: Deployment, watch: Watch): Promise<number> {
   const pausesMs = Object.keys(deployment.program.counters).map((name) =>

@@ -61,7 +61,7 @@ test.each([
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
-test('leads again after a callback that resigns on its way out throws', async () => {
+test('leads again after a callback resigns and then throws', async () => {
   const { election, elapse } = setUp();
   const callback = vi.fn().mockImplementationOnce(({ resign }) => resign().then(fail));
   await Promise.all([election.lead(callback), elapse(1)]);
@@ -104,7 +104,7 @@ test('resigns and rejects when the callback throws NonRetryableError', async () 
   expect(await election.leader()).toBeUndefined();
 });
 
-test('campaigns again after a guard throws an error of its own', async () => {
+test('campaigns again after a guard throws a plain error', async () => {
   const { election, elapse } = setUp();
   const fence = vi.fn().mockRejectedValueOnce(new Error('connection refused'));
   const callback = vi.fn();
