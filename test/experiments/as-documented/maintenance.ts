@@ -67,7 +67,8 @@ const FAULTS: readonly Fault[] = [
   },
   {
     name: 'hung connect',
-    // Closing the open connections forces each replica to make a new one.
+    // Closing the open connections forces a new one. A replica that's only waiting for a lock in
+    // Redis doesn't use PostgreSQL, so its attempt hangs later, when it takes over.
     inject(_servers, replicas) {
       for (const { endpoint } of replicas) {
         if (!endpoint) continue;
@@ -162,8 +163,8 @@ class Trial {
     const { replicas } = this.deployment;
     return this.#check(fault, async () => {
       const pauseMs = await this.#watch(replicas, RECOVERY);
-      if (replicas.some(({ endpoint }) => endpoint?.connectionsToHang))
-        throw new Error('a replica never tried to reconnect');
+      if (replicas.every(({ endpoint }) => endpoint?.connectionsToHang))
+        throw new Error('neither replica tried to connect, so the fault had no effect');
       return pauseMs;
     });
   }
