@@ -17,6 +17,7 @@ function setUp(ttl = '10s') {
   const locks = new LockClient(backend, { clock, log, ttl, holder: 'ada', namespace: 'shop/' });
   onTestFinished(() => locks.close().then(() => backend.close()));
   return {
+    backend,
     clock,
     errors,
     locks,
@@ -168,6 +169,24 @@ test('reports a leader that keeps failing in one record, until it has recovered'
   callback.mockImplementation(untilAborted);
   await elapse(70);
   expect(await findings()).toEqual([]);
+  await locks.close();
+  await leading;
+});
+
+test("doesn't leave a session behind if the backend can't store the report", async () => {
+  const { backend, election, locks, elapse } = setUp();
+  const apply = backend.apply.bind(backend);
+  const rejected: string[] = [];
+  vi.spyOn(backend, 'apply').mockImplementation(async (batch, signal) => {
+    if (batch.operations.every(({ type }) => type !== 'write')) return await apply(batch, signal);
+    rejected.push(batch.session);
+    return [{ type: 'rejected', code: 'unsupported', message: "Records aren't supported." }];
+  });
+  const end = vi.spyOn(backend, 'end');
+  const leading = election.lead(fail);
+  await elapse(10);
+  expect(rejected).toHaveLength(2);
+  expect(end.mock.calls.map(([session]) => session)).toEqual(expect.arrayContaining(rejected));
   await locks.close();
   await leading;
 });
