@@ -74,7 +74,7 @@ function listIncomplete({
   locks,
   gaps,
 }: Pick<Diagnosis, 'locks' | 'gaps'>): Overview['incomplete'] {
-  if (!locks) return ['locks', 'summaries', 'schedules', 'rejected writes'];
+  if (!locks) return ['locks', 'summaries', 'schedules', 'rejected writes', 'failing leaders'];
   const lacksDatabase = gaps.some(({ store, error }) => store === 'database' && error);
   return lacksDatabase ? [...locks.incomplete, 'schedules'] : locks.incomplete;
 }
