@@ -81,7 +81,8 @@ export async function openPrisma(adapter: { readonly provider: string }): Promis
     sell: (tx: Foreign, data) => tx.sale.create({ data }),
     raw: (tx: Foreign, statement) => tx.$executeRawUnsafe(statement),
     ...(!isVersion6 && { nest: (tx: Foreign, work) => tx.$transaction(work) }),
-    transact: (work) => client.$transaction(work),
+    // Some tests keep a transaction open for longer than the default of five seconds.
+    transact: (work) => client.$transaction(work, { timeout: 30_000 }),
     close: () => client.$disconnect(),
   };
 }
