@@ -107,10 +107,10 @@ export function databaseError(cause: unknown): HoldfastError {
 }
 
 /**
- * Like `databaseError`, but for job statements. A read-only database counts as `unavailable`, so
- * that jobs wait out a failover.
+ * Like `databaseError`, but for statements that have to write. A read-only database counts as
+ * `unavailable`, so that jobs and leaders wait out a failover.
  */
-export function tablesError(cause: unknown): HoldfastError {
+export function writeError(cause: unknown): HoldfastError {
   const error = databaseError(cause);
   return findServerError(cause)?.state === STATES.readOnlyTransaction
     ? new HoldfastError('unavailable', error.message, { cause })
