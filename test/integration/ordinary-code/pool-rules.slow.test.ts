@@ -187,6 +187,38 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await Promise.all(backlog);
   });
 
+  test('tryWithLock sees that this process holds the lock, even if every slot is taken', async (context) => {
+    const { holdfast } = await openTwo(context, backend);
+    const [waitUntilAllAreInside, isFreed] = [barrier(9), deferred<void>()];
+    const stay = () => waitUntilAllAreInside().then(() => isFreed.promise);
+    const holders = times(8, (at) => holdfast.withLock(`reports/${at}`, stay));
+    await waitUntilAllAreInside();
+    const result = await holdfast.tryWithLock('reports/0', selectOne).finally(isFreed.resolve);
+    context.expect(result).toEqual({ ran: false });
+    await Promise.all(holders);
+  });
+
+  test("tryWithLock gives up on an exhausted pool, but the call behind it doesn't", async (context) => {
+    const { holdfast, exhaust } = await openTwo(context, backend);
+    const free = await exhaust();
+    const tried = holdfast.tryWithLock('report', selectOne).catch((error) => error);
+    const waiting = holdfast.withLock('report', selectOne);
+    context
+      .expect(await promptly(tried).finally(free))
+      .toMatchObject({ code: 'deadline-exceeded' });
+    await waiting;
+  });
+
+  test("a call gives its lock back while one of its `guards` doesn't respond", async (context) => {
+    const { holdfast, other } = await openTwo(context, backend);
+    const [isFencing, isBack] = [deferred<void>(), deferred<void>()];
+    const guard = { fence: () => Promise.resolve(isFencing.resolve()).then(() => isBack.promise) };
+    const call = holdfast.withLock('stock', selectOne, { guards: [guard] });
+    await isFencing.promise;
+    await promptly(other.withLock('stock', selectOne)).finally(isBack.resolve);
+    await call;
+  });
+
   test('all the calls for one lock fail together if the pool stays exhausted', async (context) => {
     const { holdfast, exhaust } = await openTwo(context, backend);
     const free = await exhaust();
@@ -205,8 +237,9 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     const calls = [
       holdfast.withIdempotencyKey('plain', () => 'ran'),
       holdfast.withIdempotencyKey('locked', () => 'ran', { lock: 'stock' }),
+      holdfast.withIdempotencyKey('behind', () => 'ran', { lock: 'stock' }),
     ];
-    context.expect(await Promise.all(calls)).toEqual(['ran', 'ran']);
+    context.expect(await Promise.all(calls)).toEqual(['ran', 'ran', 'ran']);
     await Promise.all(backlog);
   }, 110_000);
 

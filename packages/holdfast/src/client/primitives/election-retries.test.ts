@@ -69,6 +69,21 @@ test('leads again after a callback resigns and then throws', async () => {
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
+test("resigns and tries again if a guard doesn't respond", async () => {
+  const { election, errors, elapse } = setUp();
+  const fence = vi.fn(async () => {}).mockReturnValueOnce(new Promise(() => {}));
+  const callback = vi.fn();
+  await Promise.all([election.lead(callback, { guards: [{ fence }] }), elapse(12)]);
+  expect(errors).toEqual([expect.stringContaining('Timed out waiting for a guard')]);
+  expect(callback).toHaveBeenCalledOnce();
+});
+
+test('rejects if a guard has been closed', async () => {
+  const { election } = setUp();
+  const fence = () => Promise.reject(new HoldfastError('closed', 'The guard has been closed.'));
+  await expect(election.lead(fail, { guards: [{ fence }] })).rejects.toThrow('has been closed');
+});
+
 test('doubles the backoff up to one TTL, and starts over after a term that lasted', async () => {
   const { election, clock, elapse } = setUp('5s');
   const startsMs: number[] = [];

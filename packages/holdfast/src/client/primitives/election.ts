@@ -90,6 +90,7 @@ const SETUP_CODES: readonly ErrorCode[] = [
   'invalid-token',
   'invalid-proof',
   'corrupt',
+  'closed',
 ];
 const FIRST_BACKOFF_MS = 1_000;
 
@@ -215,7 +216,7 @@ export class Election {
 
   /**
    * Campaigns, runs the callback until it settles, and resigns. Returns `undefined` if there's
-   * nothing left to do, because the callback finished or resigned, or the client is closed.
+   * nothing left to do, because the callback finished or resigned.
    */
   async #leadOnce(
     callback: (leadership: Leadership) => unknown,
@@ -245,10 +246,10 @@ export class Election {
       await runWithLock(this.#context, this.#toTerms(value), {
         task: { callback: serve },
         options,
+        limitsFencing: true,
       });
     } catch (error) {
       if (hasLed) return interruption;
-      if (HoldfastError.is(error, 'closed')) return undefined;
       return { cause: HoldfastError.is(error, 'lock-lost') ? 'loss' : 'campaign', error, ledMs: 0 };
     }
     return undefined;
