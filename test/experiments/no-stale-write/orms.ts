@@ -77,7 +77,7 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
   },
   'paused holder': {
     run: pauseHolder,
-    expected: ['lock-lost, unknown; then taken: new', 'sold: new,old'],
+    expected: ['lock-lost, rejected; then taken: new', 'sold: new,old'],
   },
   'scheduled transaction': {
     run: restartDuringRun,
@@ -91,7 +91,7 @@ const MYSQL_PARTS: typeof PARTS = {
   'stale holder': PARTS['stale holder, after a lease']!,
   'paused holder': {
     run: pauseHolder,
-    expected: ['lock-lost, unknown; then taken: new', 'sold: new,old'],
+    expected: ['lock-lost, rejected; then taken: new', 'sold: new,old'],
   },
   'scheduled transaction': PARTS['scheduled transaction']!,
 };

@@ -42,7 +42,8 @@ export async function openShops(
   const shops: Shop[] = [];
   for (const client of clients) {
     for (const url of urls) {
-      const orm = await clientsOf(url)[client]!(url, 3);
+      // A guarded transaction and its control are open at once, and Holdfast leaves two connections free.
+      const orm = await clientsOf(url)[client]!(url, 4);
       const holdfast = await openHoldfast(url, orm, { locks });
       shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, holdfast });
     }

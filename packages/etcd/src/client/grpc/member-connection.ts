@@ -61,8 +61,11 @@ interface OpenCall {
 }
 
 const CONNECT_TIMEOUT_MS = 1_500;
-/** After this long without a response, a NAT or firewall may have dropped the connection. */
-const STALE_MS = 20_000;
+/**
+ * After this long without a response, a NAT or firewall may have dropped the connection. It's a
+ * little longer than the renewal interval for a 30-second TTL, so those renewals don't reconnect.
+ */
+const STALE_MS = 12_000;
 
 const CHANNEL_OPTIONS: ChannelOptions = {
   // Only our `Channel` decides whether a call is safe to retry.
