@@ -19,14 +19,14 @@ export function networkSection(): string {
   const rows = find(RATIO).map(([key, call, peer, min]) => {
     const verdict = Number(figures[key]) >= Number(min) ? 'met' : '**missed**';
     const rates = [show(`${call}: calls/s`), peer, show(`${call}: ${peer}, calls/s`), show(key)];
-    rates.push(String(older.figures[`${call}: ÷ ${peer}`]));
+    rates.push(String(older.figures[`${call}: ÷ ${peer}`] ?? 'not measured'));
     return `| ${call} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
   });
   return `## Across a network
 
 \`npm run bench -- network\` simulates a network by delaying every server response by 1 ms. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
 
-The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}.
+The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}. The other ratio is from a separate run, which may have used an earlier commit.
 
 Leases are measured twice, with and without \`releaseInBackground\`, an option that returns without waiting for the lock to be released. **The baselines wait for each release in both cases**, although you could skip that wait with them too.
 

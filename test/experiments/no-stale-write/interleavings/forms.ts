@@ -1,7 +1,6 @@
 /**
  * The variants of `withLock`, each protecting a string. Databases use a lease around `withFence`,
- * because their own `withLock` reports every lost lock as `unknown`, which would leave the
- * `rejected` outcome untested.
+ * so that the outcome comes from the token check.
  */
 
 import { readFile } from 'node:fs/promises';

@@ -8,7 +8,6 @@ import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } fro
 import { delimiter, dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
-import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 import { installProgram } from '../../support/conda.ts';
 
 const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '7.2.16', '0.3.31'];
@@ -68,7 +67,9 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     // Prisma 6 hang, even without a guard.
     ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
   ];
-  const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
+  // The copy needs its own loader, because ours would resolve `#support` to this repository and its ORM versions.
+  const flags = ['--conditions=holdfast/source', '--import', './scripts/typescript.mjs'];
+  const { stdout, stderr } = await run(node, [...flags, ...args]).catch((error) => error);
   const line = String(stdout).match(/^\{"name".*/m)?.[0];
   const report: Report = line ? JSON.parse(line) : { ok: false, results: {}, control: {} };
   if (!report.ok)
