@@ -34,7 +34,7 @@ export async function joinTransaction(tx: Foreign): Promise<Query> {
  */
 export async function adopt(server: Server, tx: unknown): Promise<Marks> {
   const query = withDatabaseErrors(await joinTransaction(tx));
-  const tagged = { tag: await tagConnection(query), isAdopted: true };
+  const tagged = { tag: await tagConnection(server, query), isAdopted: true };
 
   async function lock(
     requests: readonly MarkRequest[],
@@ -74,8 +74,8 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
  * Tags the connection with a named lock. We never get a chance to release it, so all transactions
  * on a connection share one tag.
  */
-async function tagConnection(query: Query): Promise<string> {
-  await query(`set @holdfast_tag = coalesce(@holdfast_tag, ${literal(newTag())})`);
+async function tagConnection(server: Server, query: Query): Promise<string> {
+  await query(`set @holdfast_tag = coalesce(@holdfast_tag, ${literal(newTag(server))})`);
   return await selectValue(
     query,
     'if(is_used_lock(@holdfast_tag) is not null or get_lock(@holdfast_tag, 0), @holdfast_tag, null)',
