@@ -76,6 +76,7 @@ export {
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type {
+  BulkRetryResult,
   DatabaseScheduleReport,
   DatabaseSchedules,
   EffectDetails,
@@ -92,6 +93,7 @@ export type {
   JobsOverview,
   ReportPage,
   ScheduledRunReport,
+  TriggerResult,
 } from './model/jobs.ts';
 export { NonRetryableError } from './model/non-retryable.ts';
 export type { Token } from './model/token.ts';

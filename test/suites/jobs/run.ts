@@ -7,6 +7,7 @@ import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
 import { BROWSER_CASES } from './cases/browser.ts';
+import { BULK_RETRY_CASES } from './cases/bulk-retries.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';
 import { DELAY_CASES } from './cases/delays.ts';
 import { EFFECT_CASES } from './cases/effects.ts';
@@ -29,6 +30,7 @@ const CASES = [
   WORKER_CASES,
   REPAIR_CASES,
   ORDERING_REPAIR_CASES,
+  BULK_RETRY_CASES,
   ORDERING_CASES,
   FENCE_CASES,
   IDEMPOTENCY_CASES,

@@ -195,7 +195,12 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
     await scene.reach(0, 1);
     await scene.expect(schedules.list, [{ last: { state: 'completed', items: { failed: 1 } } }]);
-    expect(await schedules.trigger(NAME)).toEqual({ id: FIRST_RUN, isExtra: false });
+    expect(await schedules.trigger(NAME)).toEqual({
+      id: FIRST_RUN,
+      isExtra: false,
+      retried: 1,
+      skipped: { orderingKey: 0, atMostOnce: 0 },
+    });
     await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
   });
 

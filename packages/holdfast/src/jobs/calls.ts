@@ -320,7 +320,8 @@ export interface DatabaseScheduledRun extends Pick<Job<unknown>, 'id' | 'attempt
 export interface DatabaseSchedule {
   readonly name: string;
   /**
-   * Triggers the schedule like `holdfast.schedules.trigger`, and waits for that run's result.
+   * Triggers the schedule like `holdfast.schedules.trigger`, and waits for that run's result. It
+   * doesn't wait for the jobs that the run enqueued, or report which of them it retried or skipped.
    *
    * Throws `conflict` if there's no run to resume and you didn't pass `extra`, or if `atMostOnce`
    * prevents resuming it. It also throws the same errors as `enqueueAndWait`.

@@ -142,6 +142,27 @@ export interface RetryOptions extends DatabaseWaitOptions {
   readonly force?: boolean | undefined;
 }
 
+export interface BulkRetryOptions extends DatabaseWaitOptions {
+  /**
+   * Also retries failed jobs that have an ordering key. They run in their original order, after the
+   * job that currently holds their key. Newer jobs with that key may already have run, so only set
+   * this if it's safe for an older job to run after them.
+   */
+  readonly includeOrdered?: boolean | undefined;
+}
+
+export interface BulkRetryResult {
+  /** How many failed or in-doubt jobs were retried. */
+  readonly retried: number;
+  /** How many jobs weren't retried, by reason. A job that both reasons apply to counts as `atMostOnce`. */
+  readonly skipped: {
+    /** Failed jobs that have an ordering key. To retry them, pass `includeOrdered`. */
+    readonly orderingKey: number;
+    /** Failed or in-doubt jobs that use `atMostOnce`. Each one has to be retried separately. */
+    readonly atMostOnce: number;
+  };
+}
+
 /**
  * Inspects, retries, and cancels jobs. A retried job always resumes from its last checkpoint and
  * keeps its recorded effects.
@@ -179,11 +200,13 @@ export interface Jobs {
   /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this. */
   cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
   /**
-   * Retries failed and in-doubt jobs, and returns how many it retried. It skips `atMostOnce` jobs,
-   * and jobs that were overtaken by a later job with the same ordering key. You can retry those one
-   * at a time.
+   * Retries failed and in-doubt jobs, and returns how many it retried and skipped. It skips
+   * `atMostOnce` jobs. Unless you pass `includeOrdered`, it also skips failed jobs that have an
+   * ordering key, because they could overwrite the changes of newer jobs with that key.
+   *
+   * @example const { retried, skipped } = await holdfast.jobs.retryFailed({ name: 'sync' });
    */
-  retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
+  retryFailed(options: JobFilter & BulkRetryOptions): Promise<BulkRetryResult>;
   /** Cancels the failed jobs, so that they no longer need attention, and returns how many there were. */
   cancelFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
 }
@@ -309,12 +332,19 @@ export interface DatabaseScheduleReport {
   readonly earlierItems: JobCounts;
 }
 
-export interface TriggerOptions extends DatabaseWaitOptions {
+export interface TriggerOptions extends BulkRetryOptions {
   /**
    * Starts an extra run from the beginning. If the last run failed or is unfinished, that run is
    * resumed instead.
    */
   readonly extra?: boolean | undefined;
+}
+
+/** `retried` and `skipped` count the jobs that the run enqueued, so they're zero for an extra run. */
+export interface TriggerResult extends BulkRetryResult {
+  /** The ID of the run that was resumed or started. */
+  readonly id: string;
+  readonly isExtra: boolean;
 }
 
 /** Inspects and controls schedules. Throws `not-found` if the schedule you name doesn't exist. */
@@ -324,16 +354,13 @@ export interface DatabaseSchedules {
   /** Lists a schedule's runs, newest first. */
   history(name: string, options?: PageOptions): Promise<ReportPage<ScheduledRunReport>>;
   /**
-   * Resumes the last run if it didn't complete, and retries the failed jobs that it enqueued. If
-   * the last run is finished, pass `extra` to start another one instead.
+   * Resumes the last run if it didn't complete, and retries the failed jobs that it enqueued, as
+   * `jobs.retryFailed` does. If the last run is finished, pass `extra` to start another one instead.
    *
    * This works even while the schedule is paused, and resolves as soon as the request is saved.
    * Throws `conflict` if there's nothing to resume and you didn't pass `extra`.
    */
-  trigger(
-    name: string,
-    options?: TriggerOptions,
-  ): Promise<{ readonly id: string; readonly isExtra: boolean }>;
+  trigger(name: string, options?: TriggerOptions): Promise<TriggerResult>;
   /** Pauses a schedule. New runs are skipped until you call `resume`, and waiting ones are held back. */
   pause(name: string, options?: DatabaseWaitOptions): Promise<void>;
   /** Resumes a paused schedule. */

@@ -131,7 +131,7 @@ export async function repairFailed(
       text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each.`,
     };
   }
-  const count = await jobs.retryFailed(options);
+  const { retried: count } = await jobs.retryFailed(options);
   const rest = await explainLeftOut(jobs, options);
   return { count, text: `Retrying ${countNoun(count, 'failed or in-doubt job')}.${rest}` };
 }

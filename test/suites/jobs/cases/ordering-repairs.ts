@@ -1,10 +1,10 @@
-/** Ordering keys when things go wrong: calls without a response, bulk retries, cancellations, and waits that can't end. */
+/** Ordering keys when things go wrong: calls without a response, cancellations, and waits that can't end. */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { holdNext, isBlocked, KEY, keyed, readRow } from '../keys.ts';
-import { type Case, cases, fail, hang, JOB, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 const CANCEL = /"set":\{"state":"cancelled"/;
 
@@ -95,22 +95,6 @@ const DOUBT_CASES = cases([], {
 });
 
 const REPAIR_CASES = cases([], {
-  async 'retryFailed leaves out a job that a later one with its key has overtaken'({
-    holdfast,
-    untilJob,
-  }) {
-    const work = (_: undefined, job: Job<unknown>) =>
-      job.id === 'running' ? hang() : job.id !== 'completed' && job.attempt === 1 && fail();
-    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
-    await jobs.enqueueMany([
-      ...keyed(['a', 'completed', 'b']),
-      ...keyed(['c', 'running'], { orderingKey: 'other' }),
-    ]);
-    await Promise.all([untilJob('b', 'failed'), untilJob('running', 'running')]);
-    assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 1);
-    await untilJob('b', 'completed');
-    for (const id of 'ac') assert.equal((await jobs.get(id))!.state, 'failed');
-  },
   async "a cancel by key also cancels the successor from the holder's last commit"({
     holdfast,
     own,

@@ -269,7 +269,8 @@ const HOLDER_CASES = cases([], {
     await stop.reached;
     await jobs.enqueue(undefined, { id: 'last', ...KEY });
     await holdfast.jobs.retry(JOB, 'b');
-    assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 2);
+    const { retried } = await holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true });
+    assert.equal(retried, 2);
     for (const id of 'cba') assert.ok(await isBlocked(own, id));
     stop.release();
     await jobs.enqueueAndWait(undefined, { id: 'last' });

@@ -431,7 +431,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       (await holdfast.jobs.list({ parent })).items.map((job) => job.parent),
       [parent, parent],
     );
-    assert.equal(await holdfast.jobs.retryFailed({ parent }), 2);
+    assert.equal((await holdfast.jobs.retryFailed({ parent })).retried, 2);
     assert.equal(await holdfast.jobs.cancelFailed({ name: JOB }), 1);
     await holdfast.jobs.retry(JOB, 'c');
     for (const id of ['a', 'b', 'c']) await untilJob(id, 'completed');

@@ -105,7 +105,10 @@ export const WORKER_CASES: Case[] = [
       holdfast.defineJob(JOB, nothing, { retries: 0 });
       await untilJob('plain', 'completed');
       await untilJob('once', 'failed');
-      assert.equal(await holdfast.jobs.retryFailed({ name: JOB }), 0);
+      assert.deepEqual(await holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true }), {
+        retried: 0,
+        skipped: { orderingKey: 0, atMostOnce: 1 },
+      });
       await fails(holdfast.jobs.retry(JOB, 'once'), 'conflict');
       await holdfast.jobs.retry(JOB, 'once', { force: true });
       await untilJob('once', 'completed');

@@ -4,6 +4,8 @@
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type {
+  BulkRetryOptions,
+  BulkRetryResult,
   DatabaseWaitOptions,
   JobDetails,
   JobFilter,
@@ -11,9 +13,11 @@ import type {
   Jobs,
   RetryOptions,
 } from '../../model/jobs.ts';
+import type { OptionCheck } from '../../model/options.ts';
 import type { Limits } from '../host.ts';
 import {
   ACTIVE,
+  ANY_HASH,
   changeJob,
   type JobChange,
   toCancelled,
@@ -117,17 +121,27 @@ export async function resumeJob(
 
 export async function retryFailed(
   tables: Tables,
-  options: JobFilter & DatabaseWaitOptions,
-): Promise<number> {
-  const { where, limits } = parseBulkChange(tables, options);
-  const repeatable = { ...where, at_most_once: false };
+  options: JobFilter & BulkRetryOptions,
+): Promise<BulkRetryResult> {
+  const { where, limits } = parseBulkChange(tables, options, { includeOrdered: 'boolean' });
+  const inDoubt = { ...where, at_most_once: false, state: 'in-doubt' } as const;
+  const failed = { ...inDoubt, state: 'failed' } as const;
+  const ordered = { ...failed, ordering_hash: ANY_HASH };
+  const countSkipped = async (jobs: Where<JobRow>) => {
+    const [groups] = await tables.run([count('jobs', jobs, ['state'])], limits);
+    return groups.reduce((total, group) => total + group.count, 0);
+  };
+  const skipped = {
+    orderingKey: options.includeOrdered ? 0 : await countSkipped(ordered),
+    atMostOnce: await countSkipped({ ...where, at_most_once: true, state: ['failed', 'in-doubt'] }),
+  };
   const set = toResumed(tables);
-  const failed = { ...repeatable, state: 'failed' } as const;
-  return (
-    (await changeAll(tables, { where: { ...repeatable, state: 'in-doubt' }, set }, limits)) +
-    (await changeAll(tables, { where: { ...failed, ordering_hash: null }, set }, limits)) +
-    (await requeueInOrder(tables, failed, limits))
-  );
+  // An in-doubt job still holds its ordering key, so no newer job can have run.
+  const retried =
+    (options.includeOrdered ? await requeueInOrder(tables, ordered, limits) : 0) +
+    (await changeAll(tables, { where: inDoubt, set }, limits)) +
+    (await changeAll(tables, { where: { ...failed, ordering_hash: null }, set }, limits));
+  return { retried, skipped };
 }
 
 /** A job's expiry depends on its own retention, so jobs with different retentions are cancelled separately. */
@@ -249,8 +263,9 @@ async function decideJob(
 function parseBulkChange(
   tables: Tables,
   options: JobFilter & DatabaseWaitOptions,
+  others: Readonly<Record<string, OptionCheck>> = {},
 ): { readonly where: Where<JobRow>; readonly limits: Limits } {
-  const limits = parseLimits(options, FILTER_OPTIONS);
+  const limits = parseLimits(options, { ...FILTER_OPTIONS, ...others });
   if ((options.name ?? options.parent) === undefined)
     throw invalidArgument('Pass `name` or `parent` to select the jobs.');
   // Skip jobs that fail again during this call, or it might never finish.

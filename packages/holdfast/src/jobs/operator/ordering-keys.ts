@@ -1,8 +1,8 @@
 /** Tells operators which job holds an ordering key and how many are waiting for it, and retries failed jobs in order. */
 import { type JobDetails, WAITING_FOR_KEY_MAX } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
-import { ANY_HASH, holdsKey, toRequeued } from '../job-rows.ts';
-import { comparePlaces, firstInLine, KEYS_PER_READ, whereHolder } from '../ordering/lookups.ts';
+import { holdsKey, toRequeued } from '../job-rows.ts';
+import { comparePlaces, firstInLine, whereHolder } from '../ordering/lookups.ts';
 import type { JobRow } from '../store/schema.ts';
 import { select, union, update, type Where } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
@@ -29,35 +29,37 @@ export async function readKeyStatus(
 }
 
 /**
- * Puts the matching jobs that have an ordering key back in line, and returns how many there were. It leaves out a job if a later
- * one has completed or started, since the older job could overwrite its changes.
+ * Puts the matching jobs back in line, and returns how many there were. They must all have an
+ * ordering key.
+ *
+ * Each statement changes at most one job per key, starting with the oldest. On MongoDB, the rows of
+ * one update become visible one at a time, so a dispatcher could otherwise give the key to a later
+ * job while an earlier one is still failed.
  */
 export async function requeueInOrder(
   tables: Tables,
   where: Where<JobRow>,
   limits: Limits,
 ): Promise<number> {
-  const [jobs] = await tables.run(
-    [select('jobs', { columns: PLACE, where: { ...where, ordering_hash: ANY_HASH } })],
-    limits,
-  );
+  const [jobs] = await tables.run([select('jobs', { columns: PLACE, where })], limits);
   let total = 0;
-  // The first batch may start running before the next one is back in line.
-  for (const batch of inBatches(jobs.sort(comparePlaces), KEYS_PER_READ)) {
-    const hashes = [...new Set(batch.map((job) => job.ordering_hash!))];
-    const parts = [
-      { where: { ...whereHolder(hashes), check_at: null, attempts: { atLeast: 1 } } },
-      ...hashes.map((hash) => ({ ...firstInLine(hash, 'completed', 1), isDescending: true })),
-    ];
-    const [latest] = await tables.run([union('jobs', PLACE, parts)], limits);
-    const isOvertaken = (job: (typeof batch)[number]) =>
-      latest.some(
-        (other) => other.ordering_hash === job.ordering_hash && comparePlaces(other, job) > 0,
-      );
-    const key = batch.filter((job) => !isOvertaken(job)).map((job) => job.key);
-    if (key.length === 0) continue;
-    const requeue = update('jobs', { where: { ...where, key }, set: toRequeued(tables) });
-    total += (await tables.run([requeue], limits))[0];
-  }
+  for (const round of splitIntoRounds(jobs))
+    for (const key of inBatches(round)) {
+      const requeue = update('jobs', { where: { ...where, key }, set: toRequeued(tables) });
+      total += (await tables.run([requeue], limits))[0];
+    }
   return total;
+}
+
+/** Returns row keys. The first round has the oldest job of each ordering key, the second has the next oldest, and so on. */
+function splitIntoRounds(jobs: Pick<JobRow, (typeof PLACE)[number]>[]): string[][] {
+  const rounds: string[][] = [];
+  const counts = new Map<string | null, number>();
+  for (const { key, ordering_hash } of jobs.sort(comparePlaces)) {
+    const round = counts.get(ordering_hash) ?? 0;
+    counts.set(ordering_hash, round + 1);
+    rounds[round] ??= [];
+    rounds[round].push(key);
+  }
+  return rounds;
 }

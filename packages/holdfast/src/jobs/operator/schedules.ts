@@ -10,6 +10,7 @@ import type {
   DatabaseWaitOptions,
   ScheduledRunReport,
   TriggerOptions,
+  TriggerResult,
 } from '../../model/jobs.ts';
 import { isResumable } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
@@ -72,9 +73,9 @@ export async function trigger(
   tables: Tables,
   name: string,
   options: TriggerOptions,
-): ReturnType<DatabaseSchedules['trigger']> {
-  const limits = parseLimits(options, { extra: 'boolean' });
-  const { extra, ...waits } = options;
+): Promise<TriggerResult> {
+  const limits = parseLimits(options, { extra: 'boolean', includeOrdered: 'boolean' });
+  const { extra, includeOrdered, ...waits } = options;
   await readSchedule(tables, name, limits);
   const [rows] = await tables.run(
     [selectNewest({ where: runsOf(tables, name, NOT_SKIPPED), limit: 1 })],
@@ -87,8 +88,9 @@ export async function trigger(
       throw new HoldfastError('conflict', text);
     }
     if (run.state !== 'completed') await resumeJob(tables, run, waits);
-    await retryFailed(tables, { ...waits, parent: { name, id: run.id } });
-    return { id: run.id, isExtra: false };
+    const parent = { name, id: run.id };
+    const counts = await retryFailed(tables, { ...waits, includeOrdered, parent });
+    return { id: run.id, isExtra: false, ...counts };
   }
   if (!extra) {
     const text = `"${name}" has no unfinished run to resume. To find failed jobs from earlier runs, use holdfast cron history. To start an extra run that repeats the whole task, confirm with \`extra\`.`;
@@ -100,7 +102,7 @@ export async function trigger(
   );
   const row = { ...newRun(tables, name, atMs), requested_at: tables.now() };
   await tables.run([insert('jobs', [row])], limits);
-  return { id: row.id, isExtra: true };
+  return { id: row.id, isExtra: true, retried: 0, skipped: { orderingKey: 0, atMostOnce: 0 } };
 }
 
 async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseScheduleReport[]> {

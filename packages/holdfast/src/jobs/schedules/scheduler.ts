@@ -103,7 +103,7 @@ export class Scheduler {
       triggerAndWait: async (options = {}) =>
         await waitForResult(
           this.#worker,
-          { ...parseLimits(options, { extra: 'boolean' }), name },
+          { ...parseLimits(options, { extra: 'boolean', includeOrdered: 'boolean' }), name },
           async () => {
             const { trigger } = await import('../operator/schedules.ts');
             await timetable.catchUp();
