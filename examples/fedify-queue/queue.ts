@@ -60,7 +60,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
       { concurrency: this.#concurrency },
     );
     await once(signal, 'abort');
-    await worker.stop();
+    await worker.stop({ drain: '20s' });
   }
 }
 

@@ -1,11 +1,11 @@
 /**
- * Deployments while a job sends emails and swallows their errors. A rejected call affects every closing guard in the process,
- * so these tests run one at a time.
+ * Deployments while a job sends emails and swallows their errors. A guard that's draining holds back the `closed` errors of
+ * every guard in the process, so these tests run one at a time.
  */
 import { describe, type TestContext, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import type { Job } from '../../../packages/holdfast/src/index.ts';
+import type { CloseOptions, Job } from '../../../packages/holdfast/src/index.ts';
 import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
 
 const startApp = usePostgres();
@@ -41,9 +41,9 @@ class Mailer {
     );
   }
 
-  async deploy(...replicas: Replica[]): Promise<void> {
+  async deploy(replicas: readonly Replica[], options: CloseOptions = DRAIN): Promise<void> {
     await this.#isSending.promise;
-    const closing = replicas.map(({ holdfast }) => holdfast.close(DRAIN));
+    const closing = replicas.map(({ holdfast }) => holdfast.close(options));
     this.#isDeploying.resolve();
     await Promise.all(closing);
   }
@@ -62,7 +62,7 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
   };
 
   test.for(Object.entries(ENDINGS))(
-    'the next replica sends the emails that shutdown rejected, although the handler %s',
+    'the next replica sends the emails that a shutdown without drain rejected, although the handler %s',
     async ([, end], context) => {
       const { app, old, next, mailer } = await setUp(context);
       const define = ({ holdfast }: Replica) =>
@@ -76,26 +76,23 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
           { initialCheckpoint: 0 },
         );
       await define(old).enqueue(undefined, { id: 'a' });
-      await mailer.deploy(old);
+      await mailer.deploy([old], {});
       context.expect(mailer.sent).toHaveLength(1);
       await define(next).enqueueAndWait(undefined, { id: 'a' });
       context.expect(mailer.sent.sort()).toEqual(USERS);
     },
   );
 
-  test('an atMostOnce job fails instead of being done or running again', async (context) => {
+  test('an atMostOnce job sends all its emails during the drain', async (context) => {
     const { app, old, next, mailer } = await setUp(context);
     const send = () => mailer.sendAll(old.holdfast, app.wrapIn(library, 1)).then(() => {});
     await old.holdfast
       .defineJob('newsletter', send, { atMostOnce: true })
       .enqueue(undefined, { id: 'a' });
-    await mailer.deploy(old);
+    await mailer.deploy([old]);
     const job = await next.holdfast.jobs.get('newsletter', 'a');
-    context.expect(job).toMatchObject({
-      state: 'failed',
-      attempts: 1,
-      error: context.expect.stringContaining('shutdown rejected'),
-    });
+    context.expect(job).toMatchObject({ state: 'completed', attempts: 1 });
+    context.expect(mailer.sent.sort()).toEqual(USERS);
   });
 
   test("a job isn't done if it didn't await its effects", async (context) => {
@@ -123,24 +120,26 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
     const other = await app.open();
     const send = () => mailer.sendAll(other.holdfast, app.wrapIn('p-limit', 1)).then(() => {});
     await old.holdfast.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
-    await mailer.deploy(old, other);
+    await mailer.deploy([old, other]);
     context
       .expect(await next.holdfast.jobs.get('newsletter', 'a'))
       .toMatchObject({ state: 'waiting' });
   });
 
-  test("isn't done if fastq ran its emails in a request's context", async (context) => {
+  test("isn't done if another guard rejected the emails that fastq ran in a request's context", async (context) => {
     const { app, old, next, mailer } = await setUp(context);
+    const other = await app.open();
     const queue = app.wrapIn('fastq', 1);
     const areQueued = deferred<void>();
     void queue(() => areQueued.promise);
     const send = async () => {
-      const sending = mailer.sendAll(old.holdfast, queue);
+      const sending = mailer.sendAll(other.holdfast, queue);
       areQueued.resolve();
       await sending;
     };
     await old.holdfast.defineJob('newsletter', send).enqueue(undefined, { id: 'a' });
-    await mailer.deploy(old);
+    // Holdfast can't tell that the job is waiting for these calls, so it waits out the drain.
+    await mailer.deploy([old, other], { drain: '2s' });
     context
       .expect(await next.holdfast.jobs.get('newsletter', 'a'))
       .toMatchObject({ state: 'waiting' });

@@ -23,9 +23,13 @@ export async function readRow({ tables }: Replica, id: string): Promise<JobRow> 
   return (await tables.read('jobs', tables.keyOfJob(JOB, id), {}))!;
 }
 
-/** Waits until the dispatchers have checked every flag. A job that's still queued after that is really blocked. */
+/** Waits until the dispatchers have checked every flag, except those that aren't due within a minute. A job that's still queued after that is really blocked. */
 export async function untilDispatched({ tables }: Replica): Promise<void> {
-  const where = { namespace: tables.namespace, name: JOB, check_at: { atLeast: 0 } };
+  const where = {
+    namespace: tables.namespace,
+    name: JOB,
+    check_at: { atMost: tables.now() + 60_000 },
+  };
   const read = select('jobs', { columns: ['key'], where, limit: 1 });
   await until('the dispatcher', async () => (await tables.run([read], {}))[0].length === 0);
 }

@@ -49,6 +49,7 @@ export class Replica implements Clock {
   /** How far the machine's clock is ahead. */
   readonly #skewMs: number;
   #frozenAtMs: number | undefined;
+  #skippedMs = 0;
   readonly #lateTimers = new Set<() => void>();
 
   constructor(client: DatabaseClient, skewMs: number) {
@@ -71,6 +72,11 @@ export class Replica implements Clock {
     this.#frozenAtMs = realClock.now();
   }
 
+  /** Moves the monotonic clock forward, as if the process had been paused. Only use this in a process without running jobs. */
+  skipAhead(ms: number): void {
+    this.#skippedMs += ms;
+  }
+
   thaw(): void {
     this.#frozenAtMs = undefined;
     for (const wake of this.#lateTimers) if (this.#lateTimers.delete(wake)) wake();
@@ -88,8 +94,13 @@ export class Replica implements Clock {
     });
   }
 
-  loseAnswer(pattern: RegExp): Promise<void> {
-    return this.once(pattern, (send) => send().then(() => Promise.reject(outage())));
+  /** `meanwhile` runs after the statements have committed, and before their caller sees the error. */
+  loseAnswer(pattern: RegExp, meanwhile?: () => Promise<void>): Promise<void> {
+    return this.once(pattern, (send) =>
+      send()
+        .then(meanwhile)
+        .then(() => Promise.reject(outage())),
+    );
   }
 
   /** Fails the statements that match. Returns the function that ends this. */
@@ -103,7 +114,7 @@ export class Replica implements Clock {
   }
 
   now(): number {
-    return this.#frozenAtMs ?? realClock.now();
+    return (this.#frozenAtMs ?? realClock.now()) + this.#skippedMs;
   }
 
   wall(): number {
@@ -117,7 +128,7 @@ export class Replica implements Clock {
   wakeAt(atMs: number, wake: () => void, background?: boolean): () => void {
     const late = () => wake();
     const cancel = realClock.wakeAt(
-      atMs,
+      atMs - this.#skippedMs,
       () => (this.#frozenAtMs ? this.#lateTimers.add(late) : wake()),
       background,
     );

@@ -6,6 +6,7 @@ import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
+import { ABORT_CASES } from './cases/aborts.ts';
 import { BROWSER_CASES } from './cases/browser.ts';
 import { BULK_RETRY_CASES } from './cases/bulk-retries.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';
@@ -17,6 +18,8 @@ import { IDEMPOTENCY_CASES } from './cases/idempotency-keys.ts';
 import { OPERATOR_KEY_CASES } from './cases/operator-keys.ts';
 import { ORDERING_CASES } from './cases/ordering.ts';
 import { ORDERING_REPAIR_CASES } from './cases/ordering-repairs.ts';
+import { PROGRESS_CASES } from './cases/progress.ts';
+import { PRUNING_CASES } from './cases/pruning.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
@@ -29,9 +32,12 @@ import { type Case, Scene } from './scene.ts';
 const CASES = [
   WORKER_CASES,
   REPAIR_CASES,
+  ABORT_CASES,
   ORDERING_REPAIR_CASES,
   BULK_RETRY_CASES,
   ORDERING_CASES,
+  PRUNING_CASES,
+  PROGRESS_CASES,
   FENCE_CASES,
   IDEMPOTENCY_CASES,
   EFFECT_CASES,
@@ -62,6 +68,6 @@ export function runSuite(database: DatabaseName, start: () => Promise<Server>): 
     await run(scene).finally(() => scene.close());
   };
   for (const one of CASES.filter(applies)) test.concurrent(one.name, () => runCase(one));
-  // A call that one guard's shutdown rejects affects every closing guard in the process, so these run one at a time.
+  // A guard that's draining holds back the `closed` errors of every guard in the process, so these run one at a time.
   for (const one of SHUTDOWN_CASES.filter(applies)) test(one.name, () => runCase(one));
 }

@@ -14,7 +14,9 @@ import type {
   JobState,
 } from '../../../packages/holdfast/src/index.ts';
 import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts';
+import { Shutdown } from '../../../packages/holdfast/src/jobs/shutdown.ts';
 import { remove, update } from '../../../packages/holdfast/src/jobs/store/statements.ts';
+import { Sweeper } from '../../../packages/holdfast/src/jobs/sweep.ts';
 import type { Feature, Server } from '../database/pair.ts';
 import type { Guard } from '../database/scene.ts';
 import { Replica } from './replica.ts';
@@ -24,6 +26,8 @@ export interface Case {
   readonly needs: readonly Feature[];
   run(scene: Scene): Promise<void>;
 }
+
+type PrunedTable = 'jobs' | 'effects' | 'idempotency_keys';
 
 interface ReplicaOptions extends HoldfastOptions {
   readonly poolSize?: number;
@@ -37,6 +41,8 @@ export const JOB = 'import';
 export const TAKE = /"increment":"attempts"/;
 export const INTENT = /"table":"effects".*"state":"called"/;
 export const RESPONSE = /"set":\{"response"/;
+/** Matches a commit in each database's wire protocol. */
+export const COMMIT = /; commit\0|commit and no chain|commitTransaction/;
 const PATIENCE_MS = 40_000;
 
 let scenes = 0;
@@ -76,13 +82,15 @@ export class Scene {
     return replica;
   };
 
-  readonly openBehindProxy = async (): Promise<{ replica: Replica; proxy: TcpProxy }> => {
+  readonly openBehindProxy = async (
+    options: HoldfastOptions = {},
+  ): Promise<{ replica: Replica; proxy: TcpProxy }> => {
     const url = new URL(this.server.url);
     const proxy = await startProxy(Number(url.port));
     this.#cleanUps.push(() => proxy.close());
     url.port = String(proxy.port);
     if (url.protocol === 'mongodb:') url.searchParams.set('directConnection', 'true');
-    return { proxy, replica: await this.open({ url: url.href }) };
+    return { proxy, replica: await this.open({ ...options, url: url.href }) };
   };
 
   /** Makes work that adds a row. */
@@ -120,6 +128,28 @@ export class Scene {
       {},
     );
 
+  /** Runs one complete sweep. */
+  readonly sweep = ({ tables }: Replica = this.own): Promise<void> =>
+    new Sweeper(tables, new Shutdown(tables.host)).sweepIfDue();
+
+  /** Makes a finished row look as if it had expired long ago. Returns false if there's no such row, or if it's unfinished. */
+  readonly backdate = async (table: PrunedTable, id: string): Promise<boolean> => {
+    const where = { key: this.#keyOf(table, id), expires_at: { atLeast: 0 } };
+    const [count] = await this.own.tables.run(
+      [update(table, { where, set: { expires_at: 1 } })],
+      {},
+    );
+    return count === 1;
+  };
+
+  /** Waits for a row to finish, and has a sweep delete it without waiting for its retention. */
+  readonly prune = (table: PrunedTable, id: string): Promise<unknown> =>
+    until(`${id} to be pruned from ${table}`, async () => {
+      await this.backdate(table, id);
+      await this.sweep();
+      return !(await this.own.tables.read(table, this.#keyOf(table, id), {}));
+    });
+
   /** Freezes the worker of a running job, and spares the wait for the end of its lease. */
   readonly loseWorker = async (replica: Replica, id: string): Promise<void> => {
     const { tables } = this.own;
@@ -130,6 +160,11 @@ export class Scene {
 
   async close(): Promise<void> {
     for (const cleanUp of this.#cleanUps.reverse()) await cleanUp();
+  }
+
+  #keyOf(table: PrunedTable, id: string): string {
+    const { tables } = this.own;
+    return table === 'jobs' ? tables.keyOfJob(JOB, id) : tables.keyOf(id);
   }
 }
 

@@ -30,6 +30,7 @@ export async function transact<T>(
   };
   let state = initialRetryState(policy, clock.now());
   const guardedBody: Body<T> = (open) => {
+    if (state.mayHaveCommitted) row?.onUncertainRetry?.();
     if (state.finalError) throw state.finalError;
     return body(open);
   };
@@ -41,7 +42,11 @@ export async function transact<T>(
       round ??= new Round(call, request);
       const result = await round.attempt(guardedBody, state.stalls);
       if (result.kind === 'committed' || result.kind === 'lock-busy') return result;
-      if (result.kind === 'row-mismatch' && (await row!.onMismatch?.()) !== 'retry') return result;
+      if (
+        result.kind === 'row-mismatch' &&
+        (await row!.onMismatch?.(state.mayHaveCommitted)) !== 'retry'
+      )
+        return result;
 
       const decision = decideRetry(policy, state, round.describe(result));
       if (decision.action === 'fail') {

@@ -116,8 +116,8 @@ export interface Job<Tx, Checkpoint = undefined> {
   /** The attempt number, starting at 1. */
   readonly attempt: number;
   /**
-   * Aborts once this attempt can no longer commit, for example because the job was cancelled or
-   * timed out.
+   * Aborts once this attempt can no longer commit. The reason is a `HoldfastError`, whose `code` is `cancelled` if the job was
+   * cancelled, `deadline-exceeded` if it timed out, or `closed` if a shutdown or `stop` is handing it over to another worker.
    */
   readonly signal: AbortSignal;
   /**
@@ -239,6 +239,12 @@ export interface CronJobOptions<Checkpoint = unknown>
  */
 export type InTransaction<Tx, T> = Tx extends { prepare: unknown; exec: unknown } ? T : Promise<T>;
 
+/** Options for stopping a job type or a schedule in this process. */
+export interface StopOptions {
+  /** How long running handlers get before their signals abort and their jobs are handed over. */
+  readonly drain?: Duration | undefined;
+}
+
 /** Enqueues and reads the jobs of one type. `defineJob` returns it. */
 export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = undefined> {
   readonly name: string;
@@ -283,7 +289,8 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
    * `signal` only stop the waiting, and don't cancel the job.
    *
    * Throws `job-failed` if the job fails, `cancelled` if it's cancelled, or `in-doubt` if it's
-   * blocked on an effect whose outcome is unknown.
+   * blocked on an effect whose outcome is unknown. If the job disappears from the database before
+   * this call has read its result, it throws `not-found`.
    * @example const rowCount = await imports.enqueueAndWait({ file });
    */
   enqueueAndWait(
@@ -302,10 +309,11 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
     options?: DatabaseWaitOptions,
   ): Promise<JobDetails<AsJson<Result>, AsJson<Checkpoint>> | undefined>;
   /**
-   * Stops running jobs of this type in this process, and hands the running ones over to other workers. Don't await this inside
-   * the handler.
+   * Stops running jobs of this type in this process, and hands the running ones over to other workers. With `drain`, they first
+   * get that long to finish or to reach their next checkpoint or effect. Without it, their signals abort immediately.
+   * @example await imports.stop({ drain: '20s' });
    */
-  stop(): Promise<void>;
+  stop(options?: StopOptions): Promise<void>;
 }
 
 /**
@@ -327,8 +335,11 @@ export interface DatabaseSchedule {
    * prevents resuming it. It also throws the same errors as `enqueueAndWait`.
    */
   triggerAndWait(options?: TriggerOptions): Promise<unknown>;
-  /** Stops the schedule in this process, after finishing a run that's due or in progress. Don't await this inside the callback. */
-  stop(): Promise<void>;
+  /**
+   * Stops the schedule in this process, after finishing a run that's due or in progress. Pass `drain` to limit how long that
+   * may take. Don't await this inside the callback.
+   */
+  stop(options?: StopOptions): Promise<void>;
 }
 
 export interface JobCalls<Tx> extends JobOperations {

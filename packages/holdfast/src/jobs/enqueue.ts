@@ -11,8 +11,10 @@ import type { Limits } from './host.ts';
 import { generateJobId } from './job-ids.ts';
 import { newJob } from './job-rows.ts';
 import { ENQUEUE_OPTIONS, parseEnqueueOptions } from './ordering/options.ts';
+import { GRACE_MS, type JobIdentity, toRetired, toRetiredKey } from './retention.ts';
 import type { JobRow } from './store/schema.ts';
 import {
+  type AnyRow,
   insert,
   NEXT_TICKET,
   type NewRow,
@@ -25,12 +27,17 @@ import { BATCH_ROWS, inBatches, type Tables } from './store/tables.ts';
 import { encodePayload, ensureSamePayload, type StoredPayload } from './values.ts';
 
 /** Until the job is stored, `due_at` is only an estimate if it has `delayMs`, and `ticket` is missing. */
-export type NewJob = NewRow<JobRow> & StoredPayload & { readonly delayMs?: number };
+export type NewJob = NewRow<JobRow> & JobIdentity & StoredPayload & { readonly delayMs?: number };
 export type JobList = Iterable<JobEntry<unknown>>;
 type Steps<T> = Generator<Statement, T, unknown>;
 
 const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at', 'check_at'] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
+
+interface Comparison {
+  readonly missing: readonly NewJob[];
+  readonly duplicates: JobIdentity[];
+}
 
 /** Databases limit how long a statement can be. */
 const BATCH_PAYLOAD_LENGTH = 500_000;
@@ -78,29 +85,63 @@ export function prepareJobs(
   return { ids, rows: [...rows.values()] };
 }
 
-/** Returns how many jobs were new. */
+/** Returns the stored jobs that already had one of the IDs. All the other jobs were new. */
 export async function storeJobs(
   tables: Tables,
   rows: readonly NewJob[],
   limits: Limits,
-): Promise<number> {
+): Promise<JobIdentity[]> {
   // For a list, read first, so that a duplicate ID with a different payload is caught before
   // anything is stored.
   const steps = insertJobs(tables, sortForAutocommit(rows), { readsFirst: rows.length > 1 });
   let hasStored = false;
   try {
     return await runSteps(steps, async (statement) => {
+      if (statement.kind === 'insert') {
+        const count = await sendInsert(tables, statement, limits);
+        hasStored = true;
+        return count;
+      }
       // We report any job that a read finds as stored, so the read has to confirm that it's
       // durable.
       const sent = statement.kind === 'select' ? { ...statement, isConfirmed: true } : statement;
-      const [result] = await tables.run([sent], limits);
-      hasStored ||= statement.kind === 'insert';
-      return result;
+      return (await tables.run([sent], limits))[0];
     });
   } catch (error) {
     const isRejected = rows.length === 1 && HoldfastError.is(error, 'idempotency-conflict');
     throw hasStored && !isRejected ? withOutcome(error, 'unknown') : error;
   }
+}
+
+/**
+ * After a lost response, the jobs may be stored already. Sending them again is only harmless while
+ * their rows are still there, so this gives up if they may have been pruned or replaced.
+ */
+function sendInsert(
+  tables: Tables,
+  statement: Extract<Statement, { kind: 'insert' }>,
+  limits: Limits,
+): Promise<unknown> {
+  const sentAtMs = tables.host.clock.now();
+  return tables.retry(limits, async (left, lastError) => {
+    if (lastError?.outcome === 'unknown') {
+      const rows = statement.rows as readonly (JobId & JobIdentity & AnyRow)[];
+      const where = { key: rows.map(toRetiredKey) };
+      const [retired] = await tables.send([select('jobs', { columns: ['id'], where })], left);
+      if (retired.length > 0 || mayBePruned(tables, sentAtMs)) throw mayHaveRunError(rows[0]!);
+    }
+    return (await tables.send([statement], left))[0];
+  });
+}
+
+/** Whether a job that was inserted at this time could be gone before another insert arrives. Half of the grace period is the margin for that insert. */
+function mayBePruned({ host }: Tables, insertedAtMs: number): boolean {
+  return host.clock.now() >= insertedAtMs + host.retentionMs + GRACE_MS / 2;
+}
+
+function mayHaveRunError({ name, id }: JobId): HoldfastError {
+  const text = `The database didn't confirm that it stored the "${name}" job "${id}". By now, the job may have run and expired, so Holdfast didn't enqueue it again. Check before you try again, and consider a longer \`retention\`.`;
+  return new HoldfastError('not-found', text, { outcome: 'unknown' });
 }
 
 /**
@@ -111,7 +152,7 @@ export function storeJobsWithin(
   tables: Tables,
   rows: readonly NewJob[],
   tx: unknown,
-): number | Promise<number> {
+): JobIdentity[] | Promise<JobIdentity[]> {
   const store = tables.host.requireStore();
   const send = store.join(tx);
   const steps = insertJobs(tables, sortByKey(rows), { readsFirst: true });
@@ -137,35 +178,37 @@ async function runSteps<T>(steps: Steps<T>, send: (statement: Statement) => unkn
   return step.value;
 }
 
-/**
- * Returns how many jobs were new. If an insert reports fewer rows than expected, a read determines
- * which ones this call stored.
- */
+/** Returns the stored jobs that already had one of the IDs. */
 function* insertJobs(
   tables: Tables,
   rows: readonly NewJob[],
   { readsFirst }: { readonly readsFirst: boolean },
-): Steps<number> {
-  const { insertRowsMax = BATCH_ROWS, insertsOneByOne } = tables.host.requireStore();
-  let left = yield* stamp(tables, readsFirst ? (yield* compare(tables, rows)).missing : rows);
-  let created = 0;
-  for (let round = 0; left.length > 0; round++) {
-    if (round === ROUNDS_MAX)
-      throw new HoldfastError(
-        'conflict',
-        `Couldn't insert or read the job "${left[0]!.id}". Try again.`,
-      );
-    const unsure: NewJob[] = [];
-    for (const batch of splitBySize(left, insertRowsMax)) {
-      const count = yield insert('jobs', insertsOneByOne ? batch : sortByKey(batch));
-      if (count === batch.length) created += batch.length;
-      else unsure.push(...batch);
-    }
-    const { missing, own } = yield* compare(tables, unsure, { isNewest: true });
-    left = missing;
-    created += own;
+): Steps<JobIdentity[]> {
+  const { insertRowsMax = BATCH_ROWS } = tables.host.requireStore();
+  const { missing, duplicates }: Comparison = readsFirst
+    ? yield* compare(tables, rows)
+    : { missing: rows, duplicates: [] };
+  for (const batch of splitBySize(yield* stamp(tables, missing), insertRowsMax))
+    duplicates.push(...(yield* insertBatch(tables, batch)));
+  return duplicates;
+}
+
+/** If an insert reports fewer rows than expected, a read determines which ones this call stored. */
+function* insertBatch(tables: Tables, batch: readonly NewJob[]): Steps<JobIdentity[]> {
+  const { insertsOneByOne } = tables.host.requireStore();
+  const sentAtMs = tables.host.clock.now();
+  const duplicates: JobIdentity[] = [];
+  let left = insertsOneByOne ? batch : sortByKey(batch);
+  for (let round = 0; round < ROUNDS_MAX; round++) {
+    if ((yield insert('jobs', left)) === left.length) return duplicates;
+    const found = yield* compare(tables, left, { isNewest: true });
+    duplicates.push(...found.duplicates);
+    left = found.missing;
+    if (left.length === 0) return duplicates;
+    if (mayBePruned(tables, sentAtMs)) throw mayHaveRunError(left[0]!);
   }
-  return created;
+  const text = `Couldn't insert or read the job "${left[0]!.id}". Try again.`;
+  throw new HoldfastError('conflict', text);
 }
 
 /** Adds the values that only the database can supply. Our estimate of its clock may be hours old, so a delay reads it again. */
@@ -182,31 +225,53 @@ function* stamp(tables: Tables, rows: readonly NewJob[]): Steps<readonly NewJob[
 }
 
 /**
- * Compares jobs with the stored rows, and deletes any rows that have expired. `own` counts the rows
- * that this call inserted.
+ * Compares jobs with the stored rows, and replaces any that had expired when the call started. The
+ * rows that this call inserted are neither missing nor duplicates.
  */
 function* compare(
   tables: Tables,
   rows: readonly NewJob[],
   { isNewest = false } = {},
-): Steps<{ missing: NewJob[]; own: number }> {
+): Steps<Comparison> {
   const missing: NewJob[] = [];
-  let own = 0;
+  const duplicates: JobIdentity[] = [];
   for (const batch of inBatches(rows)) {
     const where = { key: batch.map(({ key }) => key) };
     const found = (yield select('jobs', { columns: KNOWN, where, isNewest })) as Known[];
     const known = new Map(found.map((row) => [row.key, row]));
-    const expired = found.filter((row) => tables.hasExpired(row)).map(({ key }) => key);
-    const stillExpired = { key: expired, expires_at: { atMost: tables.now() }, check_at: null };
-    if (expired.length > 0) yield remove('jobs', { where: stillExpired });
+    const expired: Known[] = [];
     for (const row of batch) {
       const stored = known.get(row.key);
-      if (stored?.enqueue_id === row.enqueue_id) own++;
-      else if (!stored || expired.includes(row.key)) missing.push(row);
-      else ensureSamePayload(stored, row);
+      if (stored?.enqueue_id === row.enqueue_id) continue;
+      if (stored && !tables.hasExpired(stored, row.updated_at)) {
+        ensureSamePayload(stored, row);
+        duplicates.push(stored);
+      } else {
+        if (stored) expired.push(stored);
+        missing.push(row);
+      }
     }
+    if (expired.length > 0) yield* retire(tables, expired, { isNewest });
   }
-  return { missing, own };
+  return { missing, duplicates };
+}
+
+/** Frees the IDs of expired jobs. Each job is copied first, because someone may still be waiting for its result. */
+function* retire(
+  tables: Tables,
+  expired: readonly Known[],
+  { isNewest }: { readonly isNewest: boolean },
+): Steps<void> {
+  const where = {
+    key: expired.map(({ key }) => key),
+    // A newer job that has taken one of these IDs in the meantime expires later.
+    expires_at: { atMost: Math.max(...expired.map(({ expires_at }) => expires_at!)) },
+    check_at: null,
+  };
+  const rows = (yield select('jobs', { where, isNewest })) as JobRow[];
+  const recent = rows.filter((row) => !tables.hasExpired(row, tables.now() - GRACE_MS));
+  for (const row of recent) yield insert('jobs', [toRetired(row)]);
+  yield remove('jobs', { where });
 }
 
 function* splitBySize(rows: readonly NewJob[], rowsMax: number): Generator<NewJob[]> {

@@ -4,7 +4,7 @@ import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import { checkOptions } from '../model/options.ts';
 import type { EnqueueManyResult, EnqueueOptions, JobHandle } from './calls.ts';
 import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './enqueue.ts';
-import { parseLimits } from './limits.ts';
+import { parseDrain, parseLimits } from './limits.ts';
 import { cancelByKey } from './ordering/cancel.ts';
 import { ENQUEUE_OPTIONS, hashOrderingKey } from './ordering/options.ts';
 import { enqueueAndWait } from './worker/enqueue-and-wait.ts';
@@ -32,9 +32,9 @@ export function createHandle(
     const transaction = host.findTransaction(options.tx);
     const { ids, rows } = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
     transaction?.onEnd(() => worker.offerNew(name, rows));
-    const count = storeJobsWithin(tables, rows, options.tx);
-    if (typeof count === 'number') return { ids, created: count };
-    return count.then((created) => ({ ids, created }));
+    const toResult = (duplicates: unknown[]) => ({ ids, created: rows.length - duplicates.length });
+    const stored = storeJobsWithin(tables, rows, options.tx);
+    return Array.isArray(stored) ? toResult(stored) : stored.then(toResult);
   }
 
   async function enqueueAlone(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
@@ -44,7 +44,8 @@ export function createHandle(
     const { ids, rows } = prepareJobs(tables, { name }, jobs);
     const endTask = host.beginTask();
     try {
-      return { ids, created: await storeJobs(tables, rows, limits) };
+      const duplicates = await storeJobs(tables, rows, limits);
+      return { ids, created: rows.length - duplicates.length };
     } finally {
       worker.offerNew(name, rows);
       endTask();
@@ -82,13 +83,13 @@ export function createHandle(
       ),
     async enqueueAndWait(payload, options = {}) {
       const [jobs, others] = toList(payload, options);
-      const [job] = prepareJobs(tables, { name }, jobs).rows;
-      return await enqueueAndWait(worker, { is_awaited: true, ...job! }, parseLimits(others));
+      return await enqueueAndWait(worker, { name, jobs }, parseLimits(others));
     },
     async cancel(options) {
       const limits = parseLimits(options, { orderingKey: true });
       const hash = hashOrderingKey(tables, name, options.orderingKey);
-      const count = await cancelByKey(tables, hash, limits);
+      const { count, holder } = await cancelByKey(tables, hash, limits);
+      if (holder?.state === 'running') worker.abortAttempt(holder, 'cancelled');
       if (count > 0) worker.offer(name, 'flagged');
       return count;
     },
@@ -96,10 +97,11 @@ export function createHandle(
       const { getJob } = await import('./operator/jobs.ts');
       return await getJob(tables, { name, id }, options);
     },
-    async stop() {
+    async stop(options = {}) {
+      const drainMs = parseDrain(options) ?? 0;
       if (!queue) return;
       queue.handOver();
-      await worker.remove(queue);
+      await worker.remove(queue, drainMs);
     },
   };
 }

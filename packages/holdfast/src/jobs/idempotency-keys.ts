@@ -2,6 +2,7 @@
 import { invalidArgument, withOutcome } from '../model/errors.ts';
 import type { IdempotencyOptions } from './calls.ts';
 import { parseLimits } from './limits.ts';
+import { missingRowError } from './retention.ts';
 import type { IdempotencyKeyRow } from './store/schema.ts';
 import { toKey } from './store/schema.ts';
 import { hold, insert, put, remove } from './store/statements.ts';
@@ -15,6 +16,9 @@ export const IDEMPOTENCY_OPTIONS = {
   retryTransaction: 'boolean',
 } as const;
 
+/** A key's retention counts from the start of the call, unless the call has used up more than this part of it. */
+const RETENTION_USED_MAX = 0.01;
+
 export async function runWithIdempotencyKey<T>(
   tables: Tables,
   { id, callback }: { readonly id: string; readonly callback: (tx: never) => unknown },
@@ -26,13 +30,14 @@ export async function runWithIdempotencyKey<T>(
   if (typeof callback !== 'function')
     throw invalidArgument('Expected withIdempotencyKey(key, (tx) => …, options).');
   const { payload_hash } = encodePayload(options.payload, id);
+  const startedAtMs = tables.now();
   const row: IdempotencyKeyRow = {
     key,
     namespace,
     id,
     payload_hash,
     result: null,
-    expires_at: tables.now() + host.retentionMs,
+    expires_at: startedAtMs + host.retentionMs,
   };
   const tag = toKey('idempotency_keys', key);
   const opening = [hold(tag), insert('idempotency_keys', [row])];
@@ -42,23 +47,33 @@ export async function runWithIdempotencyKey<T>(
   const closing = (value: unknown) => {
     result = encodeValue(value, `The result of "${id}"`);
     hasCallbackReturned = true;
+    const isSlow = tables.now() - startedAtMs > RETENTION_USED_MAX * host.retentionMs;
+    if (result === null && !isSlow) return [];
     // An update would search for the row, which causes serialization conflicts with transactions
     // for other keys.
-    return result === null ? [] : [put('idempotency_keys', { ...row, result })];
+    const expires_at = tables.now() + host.retentionMs;
+    return [put('idempotency_keys', { ...row, result, expires_at })];
   };
-  const onMismatch = async () => {
+  const ensureNotExpired = () => {
+    if (hasCallbackReturned && tables.hasExpired(row))
+      throw missingRowError(`The idempotency key "${id}"`);
+  };
+  const onMismatch = async (mayHaveCommitted: boolean) => {
     // If the callback already returned, the existing row may be ours, from a commit whose response
     // was lost.
     const known = await tables.readConfirmed('idempotency_keys', key, limits).catch((error) => {
       throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;
     });
-    if (known && (hasCallbackReturned || !tables.hasExpired(known))) {
+    if (known && (hasCallbackReturned || !tables.hasExpired(known, startedAtMs))) {
+      // Another caller's row may have replaced ours.
+      const isOwn = known.result === result && known.payload_hash === payload_hash;
+      if (mayHaveCommitted && !isOwn) ensureNotExpired();
       ensureSamePayload(known, row);
       result = known.result;
       return 'return';
     }
     // The row has expired or is gone, so its key may be used again.
-    const expired = { key, expires_at: { atMost: tables.now() } };
+    const expired = { key, expires_at: { atMost: startedAtMs } };
     await tables.run([remove('idempotency_keys', { where: expired })], limits);
     return 'retry';
   };
@@ -71,6 +86,7 @@ export async function runWithIdempotencyKey<T>(
     callback,
     closing,
     onMismatch,
+    onUncertainRetry: ensureNotExpired,
   });
   return decodeValue(result);
 }

@@ -1,9 +1,10 @@
-/** Handles the `waitTimeout` and `signal` options for the calls in this folder. */
+/** Handles the `waitTimeout`, `signal`, and `drain` options for the calls in this folder. */
 
-import { parseDuration } from '../model/duration.ts';
+import { parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import { checkOptions, checkSignal, type OptionCheck } from '../model/options.ts';
+import type { StopOptions } from './calls.ts';
 import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;
@@ -25,6 +26,12 @@ export function parseLimits(
   if (waitTimeout === undefined || waitTimeout === Infinity) return { waitMs: waitTimeout, signal };
   const waitMs = parseDuration(waitTimeout, 'waitTimeout');
   return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal };
+}
+
+/** Returns `drain` in milliseconds. Throws `invalid-argument` if an option is unknown or invalid. */
+export function parseDrain(options: StopOptions): number | undefined {
+  checkOptions(options, { drain: true });
+  return options.drain === undefined ? undefined : parseDurationStrict(options.drain, 'drain');
 }
 
 export function waitError(id: string): HoldfastError {

@@ -5,8 +5,10 @@
 
 import { findJobs, isNeededBy } from './effects/table.ts';
 import { UNFINISHED } from './job-rows.ts';
+import { Dispatcher } from './ordering/dispatcher.ts';
+import { GRACE_MS } from './retention.ts';
 import type { Shutdown } from './shutdown.ts';
-import { remove, type Statement, select, update } from './store/statements.ts';
+import { count, remove, type Statement, select, update } from './store/statements.ts';
 import { BATCH_ROWS, type Tables, TEST_PREFIX } from './store/tables.ts';
 
 const SWEEP_EVERY_MS = 60_000;
@@ -15,6 +17,8 @@ const SWEEP_EVERY_MS_MIN = 1_000;
  * Nothing will ever finish the rows that a test leaves behind, so they're deleted after this long.
  */
 const TEST_ROWS_MS = 24 * 3_600_000;
+
+const NO_QUEUE = { isWanted: false, offer() {} };
 
 export class Sweeper {
   readonly #tables: Tables;
@@ -33,8 +37,10 @@ export class Sweeper {
     this.#dueAtMs = Infinity;
     try {
       const { draining, sweeps } = this.#shutdown;
+      // With a fixed cutoff, the sweep finishes even if rows keep expiring.
+      const cutoffMs = this.#tables.now() - GRACE_MS;
       for (let hasMore = true; hasMore && !draining.aborted; ) {
-        hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch()));
+        hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch(cutoffMs)));
         if (hasMore && host.isServerless) {
           // A serverless call has to wait for its sweep, so leave the next batch to the next call.
           this.#dueAtMs = -Infinity;
@@ -48,25 +54,39 @@ export class Sweeper {
       host.clock.now() + Math.min(SWEEP_EVERY_MS, Math.max(host.retentionMs, SWEEP_EVERY_MS_MIN));
   }
 
-  /** Returns whether more rows may be left. */
-  async #sweepBatch(): Promise<boolean> {
+  /** Returns whether more rows may be left. A partial batch doesn't prove otherwise, because another process may be sweeping too. */
+  async #sweepBatch(cutoffMs: number): Promise<boolean> {
     const tables = this.#tables;
-    const expired = { where: { expires_at: { atMost: tables.now() } }, limit: BATCH_ROWS };
-    const counts = await tables.send([
-      ...(['idempotency_keys', 'workers'] as const).map((table) => remove(table, expired)),
-      remove('jobs', { ...expired, where: { ...expired.where, check_at: null } }),
+    const where = { expires_at: { atMost: cutoffMs } };
+    const flagged = { ...where, namespace: tables.namespace, check_at: { atMost: tables.now() } };
+    const [unattended, ...counts] = await tables.send([
+      count('jobs', flagged, ['name']),
+      remove('jobs', { where: { ...where, check_at: null }, limit: BATCH_ROWS }),
+      remove('idempotency_keys', { where, limit: BATCH_ROWS }),
+      remove('workers', { where, limit: BATCH_ROWS }),
       ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
     ]);
-    const effectCount = await this.#sweepEffects();
-    return counts.includes(BATCH_ROWS) || effectCount === BATCH_ROWS;
+    for (const { name } of unattended) await this.#clearFlags(name);
+    const effectCount = await this.#sweepEffects(cutoffMs);
+    return counts.some((removed) => removed > 0) || effectCount > 0;
+  }
+
+  /**
+   * A flagged job can't just be deleted, because the next job with its ordering key may depend on
+   * the flag. If its job type no longer has a worker, we do the dispatcher's work so that a later
+   * batch can delete it.
+   */
+  #clearFlags(name: string): Promise<void> {
+    const services = { tables: this.#tables, shutdown: this.#shutdown };
+    return new Dispatcher(services, name, NO_QUEUE).checkAllFlagged();
   }
 
   /**
    * Deletes expired effects, but extends any that a job still needs. Returns how many had expired.
    */
-  async #sweepEffects(): Promise<number> {
+  async #sweepEffects(cutoffMs: number): Promise<number> {
     const tables = this.#tables;
-    const expires_at = { atMost: tables.now() };
+    const expires_at = { atMost: cutoffMs };
     const columns = ['key', 'namespace', 'job_name', 'job_id'] as const;
     const [effects] = await tables.send([
       select('effects', { columns, where: { expires_at }, limit: BATCH_ROWS }),
@@ -89,7 +109,10 @@ function removeTestRows(beforeMs: number): Statement<number>[] {
   const where = { namespace, updated_at: { atMost: beforeMs } };
   const limit = BATCH_ROWS;
   return [
-    remove('jobs', { where: { ...where, state: [...UNFINISHED, 'completed', 'skipped'] }, limit }),
+    remove('jobs', {
+      where: { ...where, state: [...UNFINISHED, 'completed', 'cancelled', 'skipped'] },
+      limit,
+    }),
     remove('effects', { where: { ...where, expires_at: null }, limit }),
     remove('schedules', { where, limit }),
   ];

@@ -53,6 +53,8 @@ export const ERROR_CODES = {
     'The call seems to be waiting for something that its own caller holds, directly or through other calls. Pass the existing lock or transaction to the inner code, or take all the locks in one call.',
   'job-failed':
     'The job failed. Look up its error with `holdfast.jobs.get`, fix the cause, and retry the job.',
+  'attempt-ended':
+    'This attempt at the job is over, because it finished, snoozed, or was replaced by a newer attempt. Let the error propagate out of the handler.',
   'in-doubt':
     'An external call (an effect) may or may not have happened. Check with the service that you called, then record what you found with `holdfast.effects.resolve`.',
   'idempotency-conflict':

@@ -175,7 +175,7 @@ export const DELAY_CASES: Case[] = cases([], {
     const ids = ['not thrown', 'returns', 'commits', 'throws'];
     await jobs.enqueueMany(keyed(ids, {}));
     for (const id of ids) assert.equal((await untilJob(id, 'delayed')).attempts, 1);
-    assert.deepEqual(outcomes, ['cancelled']);
+    assert.deepEqual(outcomes, ['attempt-ended']);
     await expectRows();
   },
   async 'a snooze inside a commit rolls that commit back'({ holdfast, writing, expectRows }) {

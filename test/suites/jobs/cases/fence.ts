@@ -6,9 +6,7 @@ import assert from 'node:assert/strict';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, cases, hang, JOB, range, Stop, until } from '../scene.ts';
-
-const COMMIT = /; commit\0|commit and no chain|commitTransaction/;
+import { type Case, COMMIT, cases, hang, JOB, range, Stop, until } from '../scene.ts';
 
 export const FENCE_CASES: Case[] = [
   ...cases([], {
@@ -44,7 +42,7 @@ export const FENCE_CASES: Case[] = [
         .enqueueAndWait(undefined, { id: 'a' });
       await next.reached;
       stale.release();
-      await fails(refusal.promise, 'cancelled', 'unknown');
+      await fails(refusal.promise, 'attempt-ended', 'unknown');
       next.release();
       await run;
       await expectRows('next');
@@ -152,7 +150,7 @@ export const FENCE_CASES: Case[] = [
       await untilJob('a', 'completed');
       assert.deepEqual(
         signals.map(({ reason }) => reason.code),
-        ['deadline-exceeded', 'cancelled'],
+        ['deadline-exceeded', 'attempt-ended'],
       );
     },
   }),

@@ -263,8 +263,8 @@ export const REPAIR_CASES: Case[] = cases([], {
       assert.equal(await pay(id), 'paid');
     }
   },
-  async 'finished rows are swept, but not a failed job or the effects that it has used'({ open }) {
-    const { holdfast, tables } = await open({ retention: '1s' });
+  async 'a worker sweeps expired rows on its own, but not a failed job or its effects'(scene) {
+    const { holdfast, tables } = await scene.open({ retention: '1s' });
     let calls = 0;
     const work = (_: undefined, job: Job<unknown>) =>
       job
@@ -276,13 +276,17 @@ export const REPAIR_CASES: Case[] = cases([], {
       jobs.enqueueAndWait(undefined, { id: 'completed' }),
       holdfast.withIdempotencyKey('completed', nothing),
     ]);
+    assert.equal(await scene.backdate('jobs', 'failed'), false);
+    assert.equal(await scene.backdate('effects', 'failed'), true);
     const rows = [
       ['jobs', tables.keyOfJob(JOB, 'completed')],
       ['effects', tables.keyOf('completed')],
       ['idempotency_keys', tables.keyOf('completed')],
     ] as const;
-    for (const [table, key] of rows)
+    for (const [table, key] of rows) {
+      await scene.backdate(table, 'completed');
       await until(`the sweep of ${table}`, async () => !(await tables.read(table, key, {})));
+    }
     await holdfast.jobs.retry(JOB, 'failed');
     await jobs.enqueueAndWait(undefined, { id: 'failed' });
     assert.equal(calls, 2);

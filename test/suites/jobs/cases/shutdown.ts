@@ -75,37 +75,39 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
       assert.deepEqual(calls, ['first', 'second']);
     }
   },
-  async 'work that swallows the refusals of a drain is handed over, and is not done'({
+  async "a handler that's waiting for other jobs is handed over, even if it swallows the errors"({
     holdfast,
     open,
   }) {
-    const [old, stop] = [await open(), new Stop()];
-    const mails = old.holdfast.defineJob('mail');
-    const jobs = old.holdfast.defineJob(JOB, async (_, job) => {
-      if (job.id === 'run')
-        return void (await Promise.allSettled([
-          mails.enqueueAndWait(undefined, { id: 'a' }),
-          mails.enqueueAndWait(undefined, { id: 'b' }),
-        ]));
-      await stop.wait();
-      await old.holdfast.effect('a', nothing).catch(nothing);
+    const old = await open();
+    const emails = old.holdfast.defineJob('email');
+    const sendAll = async () => {
+      await Promise.allSettled(['a', 'b'].map((id) => emails.enqueueAndWait(undefined, { id })));
+    };
+    await old.holdfast.defineJob(JOB, sendAll).enqueue(undefined, { id: 'a' });
+    await until('the emails', async () => {
+      return (await holdfast.jobs.list({ name: 'email' })).items.length === 2;
     });
-    await jobs.enqueueMany(jobsFor(['effect', 'run']));
-    await Promise.all([
-      stop.reached,
-      until(
-        'the mails',
-        async () => (await holdfast.jobs.list({ name: 'mail' })).items.length === 2,
-      ),
-    ]);
-    const closing = old.holdfast.close({ drain: '1h' });
+    await old.holdfast.close({ drain: '1h' });
+    assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'waiting');
+  },
+  async "other calls during a drain don't fail a job with atMostOnce"({ holdfast, open }) {
+    const [old, other, stop] = [await open(), await open(), new Stop()];
+    holdfast.defineJob('email', () => 'sent');
+    const jobs = old.holdfast.defineJob(JOB, stop.wait, { atMostOnce: true });
+    await jobs.enqueue(undefined, { id: 'a' });
+    await stop.reached;
+    const closing = Promise.all([old, other].map((one) => one.holdfast.close({ drain: '1h' })));
+    // The guard with the job keeps serving calls, because they might come from its handler.
+    assert.equal(await old.holdfast.effect('a', () => 'sent'), 'sent');
+    assert.equal(await old.holdfast.defineJob('email').enqueueAndWait(), 'sent');
+    // The other guard's errors wait for the job, unless a caller's own timeout is shorter.
+    const brief = { waitTimeout: '100ms' } as const;
+    await fails(other.holdfast.effect('b', fail, brief), 'deadline-exceeded');
+    const rejected = fails(other.holdfast.effect('b', fail), 'closed');
     stop.release();
-    await closing;
-    const { items } = await holdfast.jobs.list({ name: JOB });
-    assert.deepEqual(
-      items.map(({ state }) => state),
-      ['waiting', 'waiting'],
-    );
+    await Promise.all([closing, rejected]);
+    assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'completed');
   },
   async 'stop hands over a job that would never end'({ holdfast, untilJob }) {
     const jobs = holdfast.defineJob(
@@ -117,7 +119,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     );
     await jobs.enqueue(undefined, { id: 'a' });
     await untilJob('a', 'running');
-    await jobs.stop();
+    await jobs.stop({ drain: '1h' });
     await untilJob('a', 'waiting');
   },
   async 'close lets a slow call save its response'({ holdfast, open }) {

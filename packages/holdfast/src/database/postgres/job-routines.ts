@@ -16,10 +16,13 @@ const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonl
   jobs: {
     where: ['key', 'state', 'attempt_id', 'commits'],
     set: [
-      ...['state', 'commits', 'commit_id', 'failures', 'crashes', 'checkpoint', 'result'],
-      ...['updated_at', 'stalls_at', 'expires_at', 'check_at'],
+      ...['state', 'commits', 'commit_id', 'failures', 'crashes', 'checkpoint'],
+      ...['recent_checkpoints', 'result', 'updated_at', 'stalls_at', 'expires_at', 'check_at'],
     ],
-    clear: ['payload', 'checkpoint', 'result', 'error', 'error_detail', 'expires_at', 'check_id'],
+    clear: [
+      ...['payload', 'checkpoint', 'recent_checkpoints', 'result', 'error', 'error_detail'],
+      ...['expires_at', 'check_id'],
+    ],
   },
   effects: {
     where: ['key', 'version'],

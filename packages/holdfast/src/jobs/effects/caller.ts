@@ -12,6 +12,7 @@ import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { EffectCall } from '../calls.ts';
 import { describeFailure, nameError } from '../error-texts.ts';
 import { WAIT_MS, waitError } from '../limits.ts';
+import { missingRowError } from '../retention.ts';
 import type { EffectRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
 import { decodeValue, encodeValue } from '../values.ts';
@@ -22,10 +23,11 @@ import {
   type EffectChange,
   type EffectResponse,
   hasResponse,
+  mayHaveExpired,
   toCompleted,
   withdraw,
 } from './rules.ts';
-import { insertEffect, resumeJobs, updateEffect, type Write, write } from './table.ts';
+import { insertEffect, linkTo, resumeJobs, updateEffect, type Write, write } from './table.ts';
 
 /** The row that this caller wrote before making its call, and the row that it replaced. */
 interface Intent {
@@ -166,7 +168,7 @@ export class Caller {
     try {
       // Check the attempt after writing the intent. That way, a cancellation either stops the call
       // or happens after the intent is recorded.
-      const checks = attempt ? [attempt.selectIfCurrent()] : [];
+      const checks = attempt ? [attempt.selectState()] : [];
       const [count, current] = await this.#tables.run([intent.statement, ...checks], {
         ...limits,
         via,
@@ -174,7 +176,7 @@ export class Caller {
       mayBeWritten = true;
       const row =
         count === 1 ? intent.row : await this.#tables.readConfirmed('effects', key, limits);
-      attempt?.confirm(current!.length > 0);
+      attempt?.confirm(current![0]?.state);
       return { row, isOwn: row?.call_id === intent.row.call_id && row.state === 'called' };
     } catch (error) {
       // Withdraw the intent, since only this process knows that the call will never be made.
@@ -207,13 +209,12 @@ export class Caller {
       expires_at: null,
     } as const;
     if (before) return updateEffect(tables, before, intent);
-    const job = { job_name: attempt?.job.name ?? null, job_id: attempt?.job.id ?? null };
     return insertEffect(tables, {
       key,
       namespace: tables.namespace,
       id,
       ...intent,
-      ...job,
+      ...linkTo(attempt),
       ...NO_RESPONSE,
     });
   }
@@ -329,7 +330,7 @@ export class Caller {
 
   /**
    * Saves an outcome that only this process knows. It retries after any error until the guard
-   * closes, and recreates the row if it's gone.
+   * closes, and recreates the row if the database has lost it.
    */
   #save(seen: EffectRow, rule: (row: EffectRow) => EffectChange | undefined): Promise<EffectRow> {
     const tables = this.#tables;
@@ -337,6 +338,7 @@ export class Caller {
       for (let row: EffectRow | undefined = seen; ; ) {
         const change = rule(row ?? seen);
         if (!change) return row ?? seen;
+        if (change.state !== 'unused') this.#ensureNotPruned(seen, row);
         const next: Write = row
           ? updateEffect(tables, row, change)
           : insertEffect(tables, { ...seen, ...change });
@@ -349,6 +351,18 @@ export class Caller {
         return row;
       }
     });
+  }
+
+  /** If the effect has finished and been pruned since we saw it, saving our outcome would bring it back, and `store` would run again. */
+  #ensureNotPruned(seen: EffectRow, stored: EffectRow | undefined): void {
+    const { host } = this.#tables;
+    const isSameEffect = stored?.first_called_at === seen.first_called_at;
+    if (isSameEffect || !mayHaveExpired(seen, this.#tables.now())) return;
+    const error = missingRowError(`Effect "${seen.id}"`);
+    // Whoever started the effect may have stopped waiting long ago.
+    const text = `Couldn't save the outcome of a call that may have happened twice: ${error.message}`;
+    host.log('error', text, { error, worker: host.holder });
+    throw error;
   }
 
   async #writeUntilClosed(next: Write): Promise<EffectRow | undefined> {

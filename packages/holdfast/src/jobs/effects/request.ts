@@ -8,6 +8,7 @@ import type { Host, Limits } from '../host.ts';
 import { IDEMPOTENCY_OPTIONS } from '../idempotency-keys.ts';
 import { parseLimits } from '../limits.ts';
 import type { Shutdown } from '../shutdown.ts';
+import type { JobRow } from '../store/schema.ts';
 import type { Statement } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { encodePayload, type StoredPayload } from '../values.ts';
@@ -26,10 +27,11 @@ export interface EffectServices {
 /** The part of a job attempt that its effects use. `commit` is fenced. */
 export interface FencedAttempt extends Pick<Host, 'commit'> {
   readonly job: JobId;
-  /** A query that only returns a row while this attempt still owns the job. */
-  selectIfCurrent(): Statement<unknown[]>;
-  /** Aborts the attempt if that query found nothing, or if the worker's lease has expired. */
-  confirm(isCurrent: boolean): void;
+  readonly row: Pick<JobRow, 'enqueue_id'>;
+  /** A query for the job's state. It finds nothing if a newer attempt has started, or if the database lost one of our commits. */
+  selectState(): Statement<Pick<JobRow, 'state'>[]>;
+  /** Aborts the attempt unless that query found the job `running`, or if the worker's lease has expired. */
+  confirm(state: JobRow['state'] | undefined): void;
 }
 
 export interface EffectRequest {
@@ -96,6 +98,6 @@ export function parseEffect(
     limits,
     limitMs,
     idempotentMs,
-    draining: shutdown.draining,
+    draining: shutdown.rejecting,
   };
 }

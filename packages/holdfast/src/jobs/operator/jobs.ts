@@ -25,11 +25,14 @@ import {
   toRetried,
 } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
+import { prepareCancel } from '../ordering/cancel.ts';
 import { hashOrderingKey } from '../ordering/options.ts';
+import { missingRowError } from '../retention.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
+import type { Worker } from '../worker/worker.ts';
 import { readKeyStatus, requeueInOrder } from './ordering-keys.ts';
 import { readOverview } from './overview.ts';
 import { compareBytes, cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
@@ -56,18 +59,26 @@ const BY_PLACE_IN_LINE: Sorting = {
   types: ['integer', 'integer'],
 };
 
-export function operateJobs(tables: Tables): Jobs {
+export function operateJobs(worker: Worker): Jobs {
+  const { tables } = worker.services;
   return {
     overview: async (options = {}) => await readOverview(tables, parseLimits(options)),
     list: (options = {}) => listJobs(tables, options),
     get: (name, id, options = {}) => getJob(tables, { name, id }, options),
-    retry: (name, id, options = {}) => resumeJob(tables, { name, id }, options),
-    restart: (name, id, options = {}) =>
-      resumeJob(tables, { name, id, endsAttempt: true }, options),
+    async retry(name, id, options = {}) {
+      await resumeJob(tables, { name, id }, options);
+    },
+    async restart(name, id, options = {}) {
+      const before = await resumeJob(tables, { name, id, endsAttempt: true }, options);
+      if (before?.state === 'running') worker.abortAttempt(before, 'waiting');
+    },
     async cancel(name, id, options = {}) {
+      const limits = parseLimits(options);
       const isCancelled = (row: JobRow) => row.state === 'cancelled' && row.effect_id === null;
-      const decide = (row: JobRow) => (isCancelled(row) ? undefined : toCancelled(tables, row));
-      await decideJob(tables, { name, id, decide }, parseLimits(options));
+      const decide = (row: JobRow) =>
+        isCancelled(row) ? undefined : prepareCancel(tables, row, limits);
+      const before = await decideJob(tables, { name, id, decide }, limits);
+      if (before?.state === 'running') worker.abortAttempt(before, 'cancelled');
     },
     retryFailed: (options) => retryFailed(tables, options),
     cancelFailed: (options) => cancelFailed(tables, options),
@@ -92,11 +103,12 @@ export async function getJob(
   };
 }
 
+/** Returns the job's row as it was before, unless there was nothing to change. */
 export async function resumeJob(
   tables: Tables,
   job: JobId & { readonly endsAttempt?: boolean },
   options: RetryOptions,
-): Promise<void> {
+): Promise<JobRow | undefined> {
   const limits = parseLimits(options, { force: 'boolean' });
   let attemptId: string | null | undefined;
   const decide = (row: JobRow): JobChange | undefined => {
@@ -116,7 +128,7 @@ export async function resumeJob(
       );
     return toRetried(tables, row);
   };
-  await decideJob(tables, { ...job, decide }, limits);
+  return await decideJob(tables, { ...job, decide }, limits);
 }
 
 export async function retryFailed(
@@ -243,20 +255,24 @@ function compareJobs(a: ListedRow, b: ListedRow, sorting: Sorting): number {
   return isDescending ? -order : order;
 }
 
-/** Applies an operator's decision, and starts over if a worker changes the row first. */
+/** Applies an operator's decision, and starts over if a worker changes the row first. Returns the row that it replaced, if any. */
 async function decideJob(
   tables: Tables,
-  job: JobId & { decide(row: JobRow): JobChange | undefined },
+  job: JobId & { decide(row: JobRow): JobChange | Promise<JobChange> | undefined },
   limits: Limits,
-): Promise<void> {
-  for (;;) {
+): Promise<JobRow | undefined> {
+  const subject = `The "${job.name}" job "${job.id}"`;
+  for (let isFirst = true; ; isFirst = false) {
     const row = await tables.readConfirmed('jobs', tables.keyOfJob(job.name, job.id), limits);
-    if (!row || tables.hasExpired(row))
-      throw new HoldfastError('not-found', `The "${job.name}" job "${job.id}" doesn't exist.`);
+    // After the first round, the job may have expired because our own change succeeded and its response was lost.
+    if (isFirst && (!row || tables.hasExpired(row)))
+      throw new HoldfastError('not-found', `${subject} doesn't exist.`);
+    if (!row) throw missingRowError(subject);
     if (row.state === 'completed' || row.state === 'skipped')
       throw rejection(job, `is ${row.state}, so it can't be changed.`);
-    const change = job.decide(row);
-    if (!change || (await changeJob(tables, { row, change }, limits))) return;
+    const change = await job.decide(row);
+    if (!change) return undefined;
+    if (await changeJob(tables, { row, change }, limits)) return row;
   }
 }
 

@@ -1,12 +1,13 @@
 /** `holdfast.jobs`, `holdfast.effects`, and `holdfast.schedules`. Most programs never call them, so each loads its code on first use. */
 import type { JobOperations } from '../../model/job-operations.ts';
-import type { Tables } from '../store/tables.ts';
+import type { Worker } from '../worker/worker.ts';
 
 type AsyncMethods<T> = Record<keyof T, (...args: never[]) => Promise<unknown>>;
 
-export function createOperations(tables: Tables): JobOperations {
+export function createOperations(worker: Worker): JobOperations {
+  const { tables } = worker.services;
   return {
-    jobs: loadOnDemand(async () => (await import('./jobs.ts')).operateJobs(tables), {
+    jobs: loadOnDemand(async () => (await import('./jobs.ts')).operateJobs(worker), {
       overview: true,
       list: true,
       get: true,

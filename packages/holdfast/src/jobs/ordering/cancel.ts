@@ -1,7 +1,7 @@
-/** Cancels all the jobs that have one ordering key. */
+/** Cancels jobs without letting the next one with the same ordering key start too early. */
 import { withOutcome } from '../../model/errors.ts';
 import type { Limits } from '../host.ts';
-import { changeJob, FLAG, holdsKey, toCancelled } from '../job-rows.ts';
+import { changeJob, FLAG, holdsKey, type JobChange, toCancelled } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, NEXT_TICKET, union, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
@@ -15,6 +15,7 @@ const COLUMNS = [
   'id',
   'state',
   'attempt_id',
+  'worker',
   'ordering_hash',
   'has_key',
   'ticket',
@@ -24,10 +25,41 @@ type FrontJob = Pick<JobRow, (typeof COLUMNS)[number]>;
 type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
 
 /**
- * Cancels the holder last, or each job would get the key and start just before it's cancelled. Jobs that are enqueued during
+ * Returns the change that cancels a job. A running job's handler doesn't stop right away, so its flag only becomes due when its
+ * worker's lease would expire. By then, the worker has aborted the handler. It releases the key sooner if the handler returns.
+ */
+export async function prepareCancel(
+  tables: Tables,
+  row: Pick<JobRow, 'state' | 'worker' | 'ordering_hash' | 'retention_ms'>,
+  limits: Limits,
+): Promise<JobChange> {
+  if (row.state !== 'running' || row.ordering_hash === null) return toCancelled(tables, row);
+  const lease = await tables.read('workers', row.worker!, limits);
+  return { ...toCancelled(tables, row), ...(lease && { check_at: lease.expires_at }) };
+}
+
+/** Returns whether the job was cancelled during this attempt. Only call this after the attempt's handler has returned. */
+export async function releaseKeyIfCancelled(
+  tables: Tables,
+  { key, attempt_id }: Pick<JobRow, 'key' | 'attempt_id'>,
+): Promise<boolean> {
+  const where = { key, attempt_id, state: 'cancelled' } as const;
+  const [count] = await tables.send([update('jobs', { where, set: FLAG })]);
+  return count === 1;
+}
+
+/**
+ * Cancels all the jobs that have one ordering key, and returns how many there were. If the key's holder was one of them, this
+ * also returns its row as it was before.
+ *
+ * It cancels the holder last, or each job would get the key and start just before it's cancelled. Jobs that are enqueued during
  * the call are usually left alone, so that a busy producer can't keep it from finishing.
  */
-export async function cancelByKey(tables: Tables, hash: string, limits: Limits): Promise<number> {
+export async function cancelByKey(
+  tables: Tables,
+  hash: string,
+  limits: Limits,
+): Promise<{ readonly count: number; readonly holder?: FrontJob }> {
   let [ownTicket] = await tables.run([NEXT_TICKET], limits);
   let total = 0;
   try {
@@ -44,9 +76,10 @@ export async function cancelByKey(tables: Tables, hash: string, limits: Limits):
       const holder = jobs.find(holdsKey);
       // Only an operator may decide that later jobs can overtake an effect that's in doubt.
       if (!holder || holder.state === 'in-doubt' || (await hasDoubt(tables, holder, limits)))
-        return total;
-      const change = toCancelled(tables, holder);
-      if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;
+        return { count: total };
+      const change = await prepareCancel(tables, holder, limits);
+      if (await changeJob(tables, { row: holder, change }, limits))
+        return { count: total + 1, holder };
       // The holder may have enqueued a successor in its last commit, as a timer does.
       [ownTicket] = await tables.run([NEXT_TICKET], limits);
     }

@@ -9,8 +9,8 @@ import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { endQueuedJobs, QUEUED_COLUMNS } from './cancel.ts';
 import { comparePlaces, firstInLine } from './lookups.ts';
 
-interface Holder extends Pick<FencedAttempt, 'selectIfCurrent'> {
-  readonly row: Pick<JobRow, 'id' | 'attempts' | 'ordering_hash' | 'payload_hash'>;
+interface Holder extends Pick<FencedAttempt, 'selectState'> {
+  readonly row: Pick<JobRow, 'id' | 'enqueue_id' | 'attempts' | 'ordering_hash' | 'payload_hash'>;
 }
 
 const COLUMNS = [...QUEUED_COLUMNS, 'ticket', 'position', 'payload_hash'] as const;
@@ -27,22 +27,21 @@ export async function coalesce(tables: Tables, holder: Holder, signal: AbortSign
 }
 
 async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal): Promise<number> {
-  const { id, ordering_hash, payload_hash } = holder.row;
+  const { id, enqueue_id, ordering_hash, payload_hash } = holder.row;
   const parts = (['queued', 'delayed'] as const).map((state) =>
     firstInLine(ordering_hash!, state, BATCH_ROWS),
   );
   // The check comes after the read. If this attempt is still current then, no handler can have started before those jobs committed.
-  const [found, current] = await tables.send(
-    [union('jobs', COLUMNS, parts), holder.selectIfCurrent()],
-    { signal },
-  );
-  if (current.length === 0) return 0;
+  const [found, [own]] = await tables.send([union('jobs', COLUMNS, parts), holder.selectState()], {
+    signal,
+  });
+  if (own?.state !== 'running') return 0;
   const next = found.sort(comparePlaces).slice(0, BATCH_ROWS);
   const firstOther = next.findIndex((job) => job.attempts > 0 || job.payload_hash !== payload_hash);
   return await endQueuedJobs(tables, firstOther < 0 ? next : next.slice(0, firstOther), {
     where: { attempts: 0 },
     limit: BATCH_ROWS,
-    set: { state: 'skipped', coalesced_into: id, payload: null },
+    set: { state: 'skipped', coalesced_into: id, coalesced_enqueue_id: enqueue_id, payload: null },
     limits: { signal },
   });
 }

@@ -25,9 +25,18 @@ interface Consumer {
 }
 
 type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
+type JobInLine = Pick<JobRow, (typeof IN_LINE)[number]>;
 
 const FLAGGED = ['key', 'ordering_hash'] as const;
-const IN_LINE = [...FLAGGED, 'state', 'due_at', 'has_key', 'ticket', 'position'] as const;
+const IN_LINE = [
+  ...FLAGGED,
+  'state',
+  'due_at',
+  'updated_at',
+  'has_key',
+  'ticket',
+  'position',
+] as const;
 /** After this many attempts, we leave the flags claimed, so they become due again later. */
 const GRANT_TRIES_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */
@@ -63,6 +72,11 @@ export class Dispatcher {
   /** Resolves when the rounds in progress have finished. */
   async finishRounds(): Promise<void> {
     await Promise.all(Object.values(this.#loops).map((loop) => loop.finishRound()));
+  }
+
+  /** Checks every flag that's due, even if this process doesn't run the job type. */
+  async checkAllFlagged(): Promise<void> {
+    while ((await this.#checkFlagged()) !== undefined);
   }
 
   async #releaseDelayed(): Promise<number | undefined> {
@@ -134,7 +148,7 @@ export class Dispatcher {
    * Returns the first queued job of each free key, unless an earlier delayed job is due. That job gets flagged when it's
    * released. If too many jobs are due to tell, the result is `behind`.
    */
-  async #findNext(hashes: readonly string[], nowMs: number): Promise<Flagged[] | 'behind'> {
+  async #findNext(hashes: readonly string[], nowMs: number): Promise<JobInLine[] | 'behind'> {
     const due = { state: 'delayed', ...this.#ofName, due_at: { atMost: nowMs } } as const;
     // With separate reads, a job that's released in between would be missed.
     const [jobs] = await this.#tables.send([
@@ -147,7 +161,7 @@ export class Dispatcher {
     const dueCount = jobs.filter(({ state }) => state === 'delayed').length;
     if (dueCount >= BATCH_ROWS) return 'behind';
     if (dueCount > 0) this.wake('delayed');
-    const firstJobs = new Map<string | null, (typeof jobs)[number]>();
+    const firstJobs = new Map<string | null, JobInLine>();
     for (const job of jobs.sort(comparePlaces))
       if (!firstJobs.has(job.ordering_hash)) firstJobs.set(job.ordering_hash, job);
     for (const { has_key, ordering_hash } of jobs) if (has_key) firstJobs.delete(ordering_hash);
@@ -158,11 +172,13 @@ export class Dispatcher {
   }
 
   /** Returns false if any of the jobs has moved on or is locked, or if another job got its key first. */
-  async #grant(jobs: readonly Flagged[]): Promise<boolean> {
+  async #grant(jobs: readonly JobInLine[]): Promise<boolean> {
     if (jobs.length === 0) return true;
     const tables = this.#tables;
+    // By the time this arrives, a job may have run, failed, and been retried behind an older one.
+    const updated_at = { atMost: Math.max(...jobs.map((job) => job.updated_at)) };
     const grant = update('jobs', {
-      where: { key: jobs.map(({ key }) => key), state: 'queued' },
+      where: { key: jobs.map(({ key }) => key), state: 'queued', updated_at },
       limit: jobs.length,
       set: {
         state: 'waiting',

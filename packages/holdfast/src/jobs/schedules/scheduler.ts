@@ -9,7 +9,7 @@ import { serverlessScheduleError } from '../../client/serverless.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CronJobOptions, DatabaseSchedule, DatabaseScheduledRun, Job } from '../calls.ts';
 import { selectLiveWorkers } from '../job-rows.ts';
-import { parseLimits } from '../limits.ts';
+import { parseDrain, parseLimits } from '../limits.ts';
 import { Loop } from '../loop.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
@@ -108,15 +108,22 @@ export class Scheduler {
             const { trigger } = await import('../operator/schedules.ts');
             await timetable.catchUp();
             const { id } = await trigger(this.#tables, name, options);
-            return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
+            return {
+              name,
+              id,
+              key: this.#tables.keyOfJob(name, id),
+              enqueue_id: null,
+              isNew: false,
+            };
           },
         ),
-      stop: async () => {
+      stop: async (options = {}) => {
+        const drainMs = parseDrain(options) ?? Infinity;
         await timetable.catchUp();
         timetable.stop();
         this.#timetables.delete(timetable);
         await queue.takeDue();
-        await this.#worker.remove(queue);
+        await this.#worker.remove(queue, drainMs);
       },
     };
   }

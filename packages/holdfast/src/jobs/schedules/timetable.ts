@@ -159,8 +159,7 @@ export class Timetable implements Selector {
     for (const row of open.filter((run) => run.state === 'running' && isOvertaken(run))) {
       const change = { ...toCancelled(tables, row), error: 'the next run was due' };
       await changeJob(tables, { row, change }, {});
-      for (const attempt of this.#worker.services.lease.attempts)
-        if (attempt.row.key === row.key) attempt.confirm(false);
+      this.#worker.abortAttempt({ ...row, name: this.name }, 'cancelled');
     }
   }
 

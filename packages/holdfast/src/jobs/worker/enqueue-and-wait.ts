@@ -1,12 +1,14 @@
 /** Enqueues a job and awaits its result, whichever process runs it. */
-import { abortable } from '../../base/abort.ts';
+import { abortable, endOf } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { watchForDeadlock } from '../../client/nesting.ts';
-import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
-import { type NewJob, storeJobs } from '../enqueue.ts';
+import { abortError, withOutcome } from '../../model/errors.ts';
+import { type JobList, prepareJobs, storeJobs } from '../enqueue.ts';
 import type { Limits } from '../host.ts';
 import { waitError } from '../limits.ts';
-import { findEnclosingJob } from './attempt.ts';
+import { missingRowError } from '../retention.ts';
+import { holdBackRejection } from '../shutdown.ts';
+import { findEnclosingAttempt } from './attempt.ts';
 import { jobKey } from './queue.ts';
 import { type AwaitedJob, type JobOutcome, readResult } from './results.ts';
 import type { Worker } from './worker.ts';
@@ -19,17 +21,25 @@ const NEEDS_SLOT =
 const NEEDS_KEY =
   "A job can't wait for another job with the same ordering key, so use `enqueue` or a different key";
 
-export function enqueueAndWait<T>(worker: Worker, job: NewJob, limits: Limits): Promise<T> {
-  return waitForResult(worker, { ...limits, name: job.name }, async () => {
-    const here = (await worker.find(job.name)?.enqueueHere(job, limits)) ?? 'not stored';
-    if (here !== 'not stored') return { isNew: here === 'new', ...job };
-    const count = await storeJobs(worker.services.tables, [job], limits);
-    if (count === 1) worker.offerNew(job.name, [job]);
-    return { isNew: count === 1, ...job };
+export async function enqueueAndWait<T>(
+  worker: Worker,
+  { name, jobs }: { readonly name: string; readonly jobs: JobList },
+  limits: Limits,
+): Promise<T> {
+  const { tables } = worker.services;
+  return await waitForResult(worker, { ...limits, name }, async () => {
+    const job = { is_awaited: true, ...prepareJobs(tables, { name }, jobs).rows[0]! };
+    let duplicates = await worker.find(name)?.enqueueHere(job, limits);
+    if (!duplicates) {
+      duplicates = await storeJobs(tables, [job], limits);
+      if (duplicates.length === 0) worker.offerNew(name, [job]);
+    }
+    const [stored] = duplicates;
+    return { isNew: !stored, ...job, enqueue_id: (stored ?? job).enqueue_id };
   });
 }
 
-/** Calls `enqueue` again if the database has lost the job. */
+/** Calls `enqueue` once, and waits for the job that it returns. */
 export async function waitForResult<T>(
   worker: Worker,
   { name, ...limits }: Limits & { readonly name: string },
@@ -45,22 +55,24 @@ export async function waitForResult<T>(
     TIMEOUT,
     limits.signal,
   );
+  // A shutdown doesn't start the awaited job, so a handler that waits for it could hold up the whole drain.
+  const caller = findEnclosingAttempt();
+  const cancelHandOver =
+    caller && endOf({ signal: shutdown.draining }).onEnd(caller.yieldToShutdown);
   let job: AwaitedJob | undefined;
   try {
     await host.waitForEnclosingTransactions({ ...limits, name, advice: IN_TRANSACTION });
     shutdown.closing.throwIfAborted();
-    for (;;) {
-      job = await abortable(enqueue(), signal);
-      const outcome = await awaitFinalOutcome(worker, job, { waitMs: limits.waitMs, signal });
-      if (outcome) return readResult(job, outcome);
-    }
-  } catch (error) {
-    if (HoldfastError.is(error, 'closed')) shutdown.noteRejectedCall();
+    job = await abortable(enqueue(), signal);
+    return readResult(job, await awaitFinalOutcome(worker, job, { waitMs: limits.waitMs, signal }));
+  } catch (thrown) {
+    const error = await holdBackRejection(thrown, signal);
     if (error === TIMEOUT) throw withOutcome(waitError(job?.id ?? name), 'unknown');
     if (signal.aborted && error === signal.reason) throw abortError(signal, 'unknown');
     throw job ? withOutcome(error, 'unknown') : error;
   } finally {
     unlink();
+    cancelHandOver?.();
     if (host.isServerless) await worker.prepareForFreeze(job?.name);
   }
 }
@@ -70,20 +82,18 @@ async function awaitFinalOutcome(
   worker: Worker,
   job: AwaitedJob,
   limits: Limits,
-): Promise<JobOutcome | undefined> {
+): Promise<JobOutcome> {
   const outcome = await awaitOutcome(worker, job, limits);
-  const id = outcome?.coalesced_into;
+  if (!outcome) throw missingRowError(`The "${job.name}" job "${job.id}"`);
+  const { coalesced_into: id, coalesced_enqueue_id: enqueue_id = null } = outcome;
   if (!id) return outcome;
   const key = worker.services.tables.keyOfJob(job.name, id);
-  const final = await awaitFinalOutcome(worker, { ...job, id, key, isNew: false }, limits);
-  if (final) return final;
-  const text = `Job "${job.id}" was coalesced into "${id}", whose result has already been pruned. Use a new ID to run it again.`;
-  throw new HoldfastError('not-found', text);
+  return await awaitFinalOutcome(worker, { ...job, id, key, enqueue_id, isNew: false }, limits);
 }
 
 /**
- * Returns `undefined` if the database has lost the job. Throws `deadlock` if the caller appears to
- * be blocking the job, or `closed` during a shutdown.
+ * Returns `undefined` if the job is no longer in the database. Throws `deadlock` if the caller
+ * appears to be blocking the job, or `closed` during a shutdown.
  */
 async function awaitOutcome(
   worker: Worker,
@@ -96,7 +106,7 @@ async function awaitOutcome(
   const { outcome, end } = results.watch(job);
   try {
     worker.keepPolling();
-    const wait = abortable(abortable(outcome, shutdown.draining), signal);
+    const wait = abortable(abortable(outcome, shutdown.rejecting), signal);
     if (!queue || (job.isNew && runsHere())) return await wait;
     queue.wake();
     // A process that isn't a worker has to get the job its key too.
@@ -105,7 +115,7 @@ async function awaitOutcome(
     const hasTimeout = waitMs !== undefined;
     // This deadlocks if the caller is the job's own attempt, or if every slot is taken by an
     // attempt that's also waiting.
-    const needsSlot = () => !runsHere() && results.isWaiting(job.key);
+    const needsSlot = () => !runsHere() && results.isWaiting(job);
     const slots = {
       name,
       keys: () => (needsSlot() ? [queue.slotKey] : []),
@@ -127,8 +137,6 @@ async function awaitOutcome(
     return await wait;
   } catch (error) {
     if (error !== shutdown.draining.reason) throw error;
-    // A handler can't wait for the handoff, because its own attempt is part of it.
-    if (findEnclosingJob()) throw error;
     // Delay the error. If nothing catches it, it would crash the process before jobs are handed off
     // and effects save their responses.
     const handOver = shutdown.attempts.ended().then(() => shutdown.effects.ended());

@@ -6,19 +6,18 @@
 import { randomId, yieldToEventLoop } from '../../base/node/system.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import type { FencedAttempt } from '../effects/request.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import type { Listener } from '../store/contract.ts';
 import type { Rows } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
 import { put, remove, type Statement, select, update } from '../store/statements.ts';
-import type { Tables } from '../store/tables.ts';
+import type { SendOptions, Tables } from '../store/tables.ts';
 import type { Interruption, TakenJob } from './endings.ts';
 
-export interface LeasedAttempt {
+export interface LeasedAttempt extends Pick<FencedAttempt, 'selectState' | 'confirm'> {
   readonly row: TakenJob;
-  /** Aborts the attempt if it no longer owns the job's row. */
-  confirm(isCurrent: boolean): void;
   interrupt(interruption: Interruption): void;
 }
 
@@ -38,6 +37,8 @@ const COLUMNS = [
   'holder',
   'ordering_hash',
 ] as const;
+
+type RunningJob = Pick<TakenJob, (typeof COLUMNS)[number]>;
 
 export class WorkerLease {
   readonly key: string = randomId();
@@ -116,6 +117,11 @@ export class WorkerLease {
   remove(attempt: LeasedAttempt): void {
     this.attempts.delete(attempt);
     if (!this.#isNeeded) this.#connection.close();
+  }
+
+  /** If any attempts of this job type are running, checks right away whether they still own their jobs. */
+  checkAttempts(name: string): void {
+    if ([...this.attempts].some(({ row }) => row.name === name)) this.#loop.wake();
   }
 
   /**
@@ -202,7 +208,8 @@ export class WorkerLease {
     this.#storedNames = names;
     this.#renewedAtMs = sent.atMs;
     this.#blockedAtRenewalMs = sent.blockedMs;
-    this.#reconcile(attempts, rows);
+    this.#handOverStrayJobs(attempts, rows);
+    await this.#abortReplaced(attempts, rows, options);
     // A takeover may still be in flight at the first renewal after a lapse, so the lapse is kept until the second.
     if (sent.wasValid && this.isValid) this.#lapseMs = undefined;
     return everyMs - this.#ageMs;
@@ -267,17 +274,24 @@ export class WorkerLease {
     clock.wakeAt(this.#checkDueAtMs, check, true);
   }
 
-  /**
-   * Compares our attempts with the database. An attempt with no row was cancelled or replaced. A
-   * row with no attempt is left over from a lost message or a restore.
-   */
-  #reconcile(
+  /** An attempt whose job isn't running here any longer was cancelled or replaced. Its signal has to say which, so we read the row. */
+  async #abortReplaced(
     attempts: readonly LeasedAttempt[],
-    rows: readonly Pick<TakenJob, (typeof COLUMNS)[number]>[],
-  ): void {
-    const nameOf = ({ key, attempt_id }: (typeof rows)[number]) => key + attempt_id;
+    rows: readonly RunningJob[],
+    options: SendOptions,
+  ): Promise<void> {
     const stored = new Set(rows.map(nameOf));
-    for (const attempt of attempts) attempt.confirm(stored.has(nameOf(attempt.row)));
+    const missing = attempts.filter(
+      (attempt) => this.attempts.has(attempt) && !stored.has(nameOf(attempt.row)),
+    );
+    if (missing.length === 0) return;
+    const reads = missing.map((attempt) => attempt.selectState());
+    const found = await this.#tables.send(reads, options);
+    for (const [at, attempt] of missing.entries()) attempt.confirm(found[at]![0]?.state);
+  }
+
+  /** A running job without an attempt is left over from a lost message or a restore. */
+  #handOverStrayJobs(attempts: readonly LeasedAttempt[], rows: readonly RunningJob[]): void {
     const running = new Set([...attempts, ...this.attempts].map(({ row }) => nameOf(row)));
     const limits = { waitMs: this.#tables.host.ttlMs / RENEWALS_PER_TTL };
     for (const row of rows) {
@@ -286,4 +300,8 @@ export class WorkerLease {
       changeJob(this.#tables, { row, change: afterHandOver(row) }, limits).catch(() => {});
     }
   }
+}
+
+function nameOf({ key, attempt_id }: RunningJob): string {
+  return key + attempt_id;
 }

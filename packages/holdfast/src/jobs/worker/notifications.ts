@@ -1,12 +1,12 @@
 /**
- * Tells other processes about new jobs and results. A notification only speeds things up, because polling finds everything too.
+ * Tells other processes about new jobs, results, and cancellations. A notification only speeds things up, because polling finds everything too.
  * It's always sent after the commit, since PostgreSQL commits the transactions that contain a `NOTIFY` one at a time.
  */
 import { Loop } from '../loop.ts';
 import { notify } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 
-const TOPICS = ['waiting', 'delayed', 'flagged', 'result'] as const;
+const TOPICS = ['waiting', 'delayed', 'flagged', 'result', 'aborted'] as const;
 export type Topic = (typeof TOPICS)[number];
 
 /** The first notification goes out right away. Those that follow within this time are sent together. */

@@ -10,6 +10,7 @@ import type { JobId } from '../../model/jobs.ts';
 import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { whereHolder } from '../ordering/lookups.ts';
+import { type JobIdentity, toRetiredKey } from '../retention.ts';
 import type { Listener } from '../store/contract.ts';
 import type { JobRow } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
@@ -19,18 +20,15 @@ import { decodeValue } from '../values.ts';
 import type { WorkerLease } from './lease.ts';
 
 /** A job's final state, plus the original error if it was thrown in this process. */
-export type JobOutcome = Pick<JobChange, 'state' | 'result' | 'error' | 'coalesced_into'> & {
-  readonly cause?: unknown;
-};
+export type JobOutcome = Pick<JobChange, (typeof OUTCOME)[number]> & { readonly cause?: unknown };
 
 export interface Watch {
-  /** Resolves to `undefined` if the database has lost the job. */
+  /** Resolves to `undefined` if the job is no longer in the database. */
   readonly outcome: Promise<JobOutcome | undefined>;
   end(): void;
 }
 
-export interface AwaitedJob extends JobId {
-  readonly key: string;
+export interface AwaitedJob extends JobId, JobIdentity {
   /** True if the caller enqueued the job itself. Only such a job sends a notification when it ends. */
   readonly isNew: boolean;
   readonly ordering_hash?: string | null;
@@ -49,13 +47,16 @@ const POLL_MS = 200;
 const LISTENING_POLL_MS = 1_000;
 /** How long an unused listening connection stays open, and how long to wait before opening another one. */
 const LISTEN_MS = 30_000;
-const COLUMNS = ['key', 'state', 'result', 'error', 'coalesced_into', 'ordering_hash'] as const;
+const OUTCOME = ['state', 'result', 'error', 'coalesced_into', 'coalesced_enqueue_id'] as const;
+const COLUMNS = [...OUTCOME, 'key', 'enqueue_id', 'ordering_hash'] as const;
+
+type PolledJob = Pick<JobRow, (typeof COLUMNS)[number]>;
 
 export class Results {
   readonly #tables: Tables;
   readonly #lease: WorkerLease;
   readonly #loop: Loop;
-  /** The awaited jobs, by their keys. */
+  /** The awaited jobs, by the result of `identify`. */
   readonly #watches = new Map<string, WatchedJob>();
   /** Receives notifications if this process isn't a worker, and so has no connection for its lease. */
   readonly #connection: SideConnection;
@@ -74,15 +75,16 @@ export class Results {
    * read it immediately.
    */
   watch(job: AwaitedJob): Watch {
-    const { key, isNew, ordering_hash: orderingHash = null } = job;
+    const { isNew, ordering_hash: orderingHash = null } = job;
+    const identity = identify(job);
     const caller = deferred<JobOutcome | undefined>();
-    const watch = this.#watches.get(key) ?? {
+    const watch = this.#watches.get(identity) ?? {
       job,
       callers: new Set(),
       orderingHash,
       isWaiting: false,
     };
-    this.#watches.set(key, watch);
+    this.#watches.set(identity, watch);
     watch.callers.add(caller);
     this.#loop.wake(isNew && !this.#shouldConnect ? POLL_MS : 0);
     refProcess();
@@ -91,29 +93,29 @@ export class Results {
       // A promise that never settles would leak its listeners on the guard's signals.
       caller.resolve(undefined);
       watch.callers.delete(caller);
-      if (watch.callers.size === 0) this.#watches.delete(key);
+      if (watch.callers.size === 0) this.#watches.delete(identity);
     };
     return { outcome: caller.promise, end };
   }
 
   /** Reads the results right away, if any job of this type is being awaited. */
   wake(name: string): void {
-    if (this.listKeys(name).length > 0) this.#loop.wake();
+    if (this.isAwaiting(name)) this.#loop.wake();
   }
 
-  /** Returns the keys of awaited jobs that aren't running in this process. */
-  listKeys(name?: string): string[] {
-    const local = new Set([...this.#lease.attempts].map(({ row }) => row.key));
-    const awaited = [...this.#watches].filter(
-      ([key, watch]) => !local.has(key) && (name === undefined || watch.job.name === name),
-    );
-    return awaited.map(([key]) => key);
+  /** Whether a call is waiting for a job of this type that isn't running in this process. */
+  isAwaiting(name: string): boolean {
+    return this.#listRemote().some(({ job }) => job.name === name);
   }
 
-  /** Like `listKeys`, plus the jobs that hold their ordering keys. If no worker runs those, the awaited jobs would wait forever. */
+  /**
+   * Returns the keys of the awaited jobs that aren't running in this process, plus the jobs that hold their ordering keys. If
+   * no worker runs those, the awaited jobs would wait forever.
+   */
   async listNeededKeys(name: string): Promise<string[]> {
-    const keys = this.listKeys(name);
-    const hashes = keys.flatMap((key) => this.#watches.get(key)!.orderingHash ?? []);
+    const watches = this.#listRemote().filter(({ job }) => job.name === name);
+    const keys = watches.map(({ job }) => job.key);
+    const hashes = watches.flatMap(({ orderingHash }) => orderingHash ?? []);
     if (hashes.length === 0) return keys;
     const [holders] = await this.#tables.send([
       select('jobs', { columns: ['key'], where: whereHolder([...new Set(hashes)]) }),
@@ -121,13 +123,14 @@ export class Results {
     return [...keys, ...holders.map(({ key }) => key)];
   }
 
-  isAwaited(key: string): boolean {
-    return this.#watches.has(key);
+  isAwaited(job: JobIdentity): boolean {
+    return this.#watches.has(identify(job));
   }
 
   /** Whether a call is waiting for this job, or for a later one with its ordering key. */
-  isNeeded({ key, ordering_hash }: Pick<JobRow, 'key' | 'ordering_hash'>): boolean {
-    if (this.isAwaited(key)) return true;
+  isNeeded(job: JobIdentity & Pick<JobRow, 'ordering_hash'>): boolean {
+    const { ordering_hash } = job;
+    if (this.isAwaited(job)) return true;
     return (
       ordering_hash !== null &&
       [...this.#watches.values()].some((one) => one.orderingHash === ordering_hash)
@@ -135,27 +138,32 @@ export class Results {
   }
 
   /** Whether the job, or the one that holds its ordering key, only needed a free worker when it was last read. */
-  isWaiting(key: string): boolean {
-    return this.#watches.get(key)?.isWaiting === true;
+  isWaiting(job: JobIdentity): boolean {
+    return this.#watches.get(identify(job))?.isWaiting === true;
   }
 
-  report(key: string, outcome: JobOutcome | undefined): void {
-    const watch = this.#watches.get(key);
+  report(job: JobIdentity, outcome: JobOutcome | undefined): void {
+    const watch = this.#watches.get(identify(job));
     if (!watch) return;
     if (outcome && ACTIVE.includes(outcome.state!)) watch.isWaiting = needsWorker(outcome);
     else for (const caller of watch.callers) caller.resolve(outcome);
   }
 
+  #listRemote(): WatchedJob[] {
+    const local = new Set([...this.#lease.attempts].map(({ row }) => identify(row)));
+    return [...this.#watches.values()].filter(({ job }) => !local.has(identify(job)));
+  }
+
   async #poll(): Promise<number | undefined> {
-    for (const keys of inBatches(this.listKeys())) {
-      const read = select('jobs', { columns: COLUMNS, where: { key: keys }, isConfirmed: true });
-      const [rows] = await this.#tables.send([read], { via: this.#chooseConnection() });
-      const found = new Map(rows.map((row) => [row.key, row]));
-      const holders = await this.#readHolders(rows.filter(({ state }) => state === 'queued'));
-      for (const key of keys) {
-        const [row, watch] = [found.get(key), this.#watches.get(key)];
-        this.report(key, row);
-        if (!row || !watch) continue;
+    for (const watches of inBatches(this.#listRemote())) {
+      const rows = await this.#readJobs(watches.map(({ job }) => job));
+      const holders = await this.#readHolders(
+        rows.flatMap((row) => (row?.state === 'queued' ? row : [])),
+      );
+      for (const [at, watch] of watches.entries()) {
+        const row = rows[at];
+        this.report(watch.job, row);
+        if (!row) continue;
         watch.orderingHash = row.ordering_hash;
         watch.isWaiting ||= holders.some(
           (one) => one.ordering_hash === row.ordering_hash && needsWorker(one),
@@ -166,6 +174,21 @@ export class Results {
     const isNotified =
       this.#isListening && [...this.#watches.values()].every(({ job }) => job.isNew);
     return isNotified ? LISTENING_POLL_MS : POLL_MS;
+  }
+
+  /** Returns each job's row. If a newer job has taken the ID, that's the copy that its `enqueue` left behind. */
+  async #readJobs(jobs: readonly JobIdentity[]): Promise<(PolledJob | undefined)[]> {
+    const read = async (key: string[]): Promise<PolledJob[]> => {
+      if (key.length === 0) return [];
+      const statement = select('jobs', { columns: COLUMNS, where: { key }, isConfirmed: true });
+      return (await this.#tables.send([statement], { via: this.#chooseConnection() }))[0];
+    };
+    const rows = await read(jobs.map(({ key }) => key));
+    const found = new Map(rows.map((row) => [identify(row), row]));
+    const retired = await read(jobs.filter((job) => !found.has(identify(job))).map(toRetiredKey));
+    return jobs.map(
+      (job) => found.get(identify(job)) ?? retired.find(({ key }) => key === toRetiredKey(job)),
+    );
   }
 
   /** Only deadlock detection needs this, so it's skipped unless a handler might be the one that's waiting. */
@@ -201,6 +224,10 @@ export class Results {
     if (!canNotify || connectsThroughPool || host.isServerless) return false;
     return !this.#isListening && host.clock.now() >= this.#connectAtMs;
   }
+}
+
+function identify({ key, enqueue_id }: JobIdentity): string {
+  return `${key} ${enqueue_id}`;
 }
 
 function needsWorker(job: Pick<JobChange, 'state'>): boolean {

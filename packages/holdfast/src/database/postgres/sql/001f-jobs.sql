@@ -10,6 +10,7 @@ create table holdfast_guard.jobs (
   payload text,
   payload_hash uuid,
   checkpoint text,
+  recent_checkpoints text,
   result text,
   error text,
   error_detail text,
@@ -42,7 +43,8 @@ create table holdfast_guard.jobs (
   position bigint,
   check_at timestamptz,
   check_id uuid,
-  coalesced_into text collate "C"
+  coalesced_into text collate "C",
+  coalesced_enqueue_id uuid
 );
 create index on holdfast_guard.jobs (state, namespace, name, due_at, id);
 create index on holdfast_guard.jobs (parent, state) where parent is not null;
@@ -99,6 +101,7 @@ create table holdfast_guard.effects (
   result text,
   job_name text collate "C",
   job_id text collate "C",
+  job_enqueue_id uuid,
   first_called_at timestamptz,
   called_at timestamptz,
   deadline_at timestamptz,
@@ -216,11 +219,12 @@ begin
   when 'update jobs' then
     with changed as (
       update holdfast_guard.jobs t set (state, commits, commit_id, failures, crashes, updated_at, stalls_at, check_at,
-        checkpoint, result, expires_at, payload, error, error_detail, check_id) = (
+        checkpoint, recent_checkpoints, result, expires_at, payload, error, error_detail, check_id) = (
         select coalesce(n.state, t.state), coalesce(n.commits, t.commits), coalesce(n.commit_id, t.commit_id),
           coalesce(n.failures, t.failures), coalesce(n.crashes, t.crashes), coalesce(n.updated_at, t.updated_at),
           coalesce(n.stalls_at, t.stalls_at), coalesce(n.check_at, t.check_at),
           case when 'checkpoint' <> all (cleared) then coalesce(n.checkpoint, t.checkpoint) end,
+          case when 'recent_checkpoints' <> all (cleared) then coalesce(n.recent_checkpoints, t.recent_checkpoints) end,
           case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
           case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
           case when 'payload' <> all (cleared) then t.payload end,
@@ -228,8 +232,8 @@ begin
           case when 'error_detail' <> all (cleared) then t.error_detail end,
           case when 'check_id' <> all (cleared) then t.check_id end
         from jsonb_to_record(given -> t.key::text) n (state text, commits bigint, commit_id uuid, failures bigint, crashes bigint,
-          updated_at timestamptz, stalls_at timestamptz, check_at timestamptz, checkpoint text, result text,
-          expires_at timestamptz, cleared text[]))
+          updated_at timestamptz, stalls_at timestamptz, check_at timestamptz, checkpoint text, recent_checkpoints text,
+          result text, expires_at timestamptz, cleared text[]))
       where key = any (keys)
         and given -> key::text -> 'expected' <@ jsonb_build_object('state', state, 'attempt_id', attempt_id, 'commits', commits)
       returning key)
@@ -286,8 +290,9 @@ begin
       where state = wanted ->> 'state' and namespace = wanted ->> 'namespace' and name = wanted ->> 'name'
         and due_at <= (wanted ->> 'due_at')::timestamptz
       order by due_at, id limit (request -> 'limit')::integer for update skip locked))
-    returning key, name, id, state, payload, checkpoint, error, attempt_id, commits, attempts, failures, crashes, holder,
-      at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash, ordering_key, ordering_hash, due_at)
+    returning key, name, id, state, payload, checkpoint, recent_checkpoints, error, enqueue_id, attempt_id, commits, attempts,
+      failures, crashes, holder, at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash,
+      ordering_key, ordering_hash, due_at)
   select count(*), json_agg(taken order by due_at, id) into counted, found_rows from taken;
   return case when octet_length(found_rows) <= (request -> 'bytesMax')::integer then found_rows else counted::text end;
 end
@@ -296,8 +301,9 @@ $body$;
 -- Starts a job's transaction by tagging it and updating the job's row, if the attempt is still current. The result is what `run`
 -- would return for those two statements. Typed arguments are faster to parse than JSON.
 create function holdfast_guard.fence_job(tag text, idle_ms integer, if_key uuid, if_state text, if_attempt_id uuid, if_commits bigint,
-  to_state text, to_commits bigint, to_commit_id uuid, to_failures bigint, to_crashes bigint, to_checkpoint text, to_result text,
-  to_updated_at timestamptz, to_stalls_at timestamptz, to_expires_at timestamptz, to_check_at timestamptz, cleared text[])
+  to_state text, to_commits bigint, to_commit_id uuid, to_failures bigint, to_crashes bigint, to_checkpoint text,
+  to_recent_checkpoints text, to_result text, to_updated_at timestamptz, to_stalls_at timestamptz, to_expires_at timestamptz,
+  to_check_at timestamptz, cleared text[])
 returns text language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
 set enable_seqscan = off set plan_cache_mode = force_generic_plan as $body$
 declare
@@ -309,6 +315,7 @@ begin
     updated_at = coalesce(to_updated_at, updated_at), stalls_at = coalesce(to_stalls_at, stalls_at),
     check_at = coalesce(to_check_at, check_at),
     checkpoint = case when 'checkpoint' <> all (cleared) then coalesce(to_checkpoint, checkpoint) end,
+    recent_checkpoints = case when 'recent_checkpoints' <> all (cleared) then coalesce(to_recent_checkpoints, recent_checkpoints) end,
     result = case when 'result' <> all (cleared) then coalesce(to_result, result) end,
     expires_at = case when 'expires_at' <> all (cleared) then coalesce(to_expires_at, expires_at) end,
     payload = case when 'payload' <> all (cleared) then payload end,

@@ -1,0 +1,39 @@
+/**
+ * What happens to a finished row when its retention runs out. Its ID can be reused right away, but
+ * the row stays for a grace period, because a call that's in progress may still need to read it. A
+ * call that finds its row missing anyway can't tell what happened, so it never starts over.
+ */
+import { HoldfastError } from '../model/errors.ts';
+import { type JobRow, toKey } from './store/schema.ts';
+import type { NewRow } from './store/statements.ts';
+
+/** How long an expired row stays in the database before it's pruned. */
+export const GRACE_MS = 60_000;
+/** Applications can't use this namespace, so no list or count includes its rows. */
+const RETIRED_NAMESPACE = '.holdfast/retired';
+
+/** Identifies one job. The row's key isn't enough, because a later job can have the same ID. */
+export type JobIdentity = Pick<JobRow, 'key' | 'enqueue_id'>;
+
+/** Returns a key that's unique to this job, even if its ID gets reused. */
+export function toRetiredKey({ key, enqueue_id }: JobIdentity): string {
+  return toKey(key, enqueue_id ?? '');
+}
+
+/** Copies an expired job whose ID is about to be reused, so that its waiters can still get its result. */
+export function toRetired(row: JobRow): NewRow<JobRow> {
+  return {
+    ...row,
+    key: toRetiredKey(row),
+    namespace: RETIRED_NAMESPACE,
+    parent: null,
+    ordering_hash: null,
+    ticket: null,
+  };
+}
+
+/** `what` names a job, an effect, or an idempotency key at the start of the message. */
+export function missingRowError(what: string): HoldfastError {
+  const text = `${what} is no longer in the database, so Holdfast can't tell how it ended. Either it finished and was pruned, or the database lost it. Check before you try again, and consider a longer \`retention\`.`;
+  return new HoldfastError('not-found', text, { outcome: 'unknown' });
+}

@@ -1,0 +1,151 @@
+/** Checks when a handler's signal aborts, what its reason says, and what has to wait for the handler to return. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
+import { fails, type Guard, nothing } from '../../database/scene.ts';
+import { isBlocked, KEY, keyed, readRow } from '../keys.ts';
+import { type Case, cases, hang, JOB, jobsFor, Stop, until } from '../scene.ts';
+
+/** With this TTL, neither a lease renewal nor an expiry comes to the rescue during a test. */
+const SLOW_RENEWALS = { ttl: '10m' } as const;
+const YEARLY = '0 0 1 1 *';
+
+export const ABORT_CASES: Case[] = cases([], {
+  async "a signal's reason tells a cancel, a restart, a timeout, and a shutdown apart"(scene) {
+    const { holdfast } = await scene.open();
+    const reasons: Record<string, string> = {};
+    let started = 0;
+    const handler = async (_: undefined, job: Job<unknown>) => {
+      if (job.attempt > 1) return;
+      started++;
+      await once(job.signal, 'abort');
+      reasons[job.id] = job.signal.reason.code;
+    };
+    await holdfast.defineJob(JOB, handler).enqueueMany(jobsFor(['cancel', 'restart', 'shutdown']));
+    const limited = holdfast.defineJob('limited', handler, { timeout: '100ms' });
+    await limited.enqueue(undefined, { id: 'timeout' });
+    await until('the handlers to start', () => started === 4);
+    await scene.holdfast.jobs.cancel(JOB, 'cancel');
+    await scene.holdfast.jobs.restart(JOB, 'restart');
+    await until('three aborts', () => Object.keys(reasons).length === 3);
+    await holdfast.close();
+    assert.deepEqual(reasons, {
+      cancel: 'cancelled',
+      restart: 'attempt-ended',
+      timeout: 'deadline-exceeded',
+      shutdown: 'closed',
+    });
+  },
+  async "a handler that has returned isn't told that the process is shutting down"({ holdfast }) {
+    let signal: AbortSignal | undefined;
+    await holdfast
+      .defineJob(JOB, (_, job) => {
+        signal = job.signal;
+      })
+      .enqueueAndWait();
+    assert.equal(signal!.reason.code, 'attempt-ended');
+  },
+  async 'cancelling or restarting a job in its own process aborts it immediately'({ open }) {
+    const { holdfast } = await open(SLOW_RENEWALS);
+    const signals = new Map<string, AbortSignal>();
+    const jobs = holdfast.defineJob(JOB, (_, job) => {
+      if (job.attempt === 1) signals.set(job.id, job.signal);
+      return hang();
+    });
+    await jobs.enqueueMany([...jobsFor(['by ID', 'restarted', 'other']), ...keyed(['by key'])]);
+    await until('the handlers to start', () => signals.size === 4);
+    const readReason = (id: string) => signals.get(id)!.reason?.code;
+    await holdfast.jobs.cancel(JOB, 'by ID');
+    assert.equal(readReason('by ID'), 'cancelled');
+    await jobs.cancel(KEY);
+    assert.equal(readReason('by key'), 'cancelled');
+    await holdfast.jobs.restart(JOB, 'restarted');
+    assert.deepEqual([readReason('restarted'), readReason('other')], ['attempt-ended', undefined]);
+  },
+  async 'after a cancel, the next job with the key waits until the old handler has returned'(
+    scene,
+  ) {
+    const worker = await scene.open(SLOW_RENEWALS);
+    const stops = { 'by key': new Stop(), 'by ID': new Stop() };
+    const jobs = worker.holdfast.defineJob(JOB, (_, job) => Object(stops)[job.id]?.wait());
+    const cancels = {
+      'by key': () => scene.holdfast.defineJob(JOB).cancel(KEY),
+      'by ID': () => scene.holdfast.jobs.cancel(JOB, 'by ID'),
+    };
+    for (const id of ['by key', 'by ID'] as const) {
+      await jobs.enqueue(undefined, { id, ...KEY });
+      await stops[id].reached;
+      await cancels[id]();
+      await jobs.enqueue(undefined, { id: `after ${id}`, ...KEY });
+      assert.equal(await isBlocked(worker, `after ${id}`), true);
+      stops[id].release();
+      await scene.untilJob(`after ${id}`, 'completed');
+    }
+  },
+  async 'a cancelled handler that never returns only blocks its key until the lease runs out'(
+    scene,
+  ) {
+    const { holdfast, own } = scene;
+    const stop = new Stop();
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
+    await jobs.enqueueMany(keyed('ab'));
+    await stop.reached;
+    await holdfast.jobs.cancel(JOB, 'a');
+    const { check_at, updated_at } = await readRow(own, 'a');
+    assert.ok(check_at === null || check_at <= updated_at + own.tables.host.ttlMs + 1_000);
+    await scene.untilJob('b', 'completed');
+  },
+  async 'stop aborts a waiting handler and hands its job over, right away or after drain'(scene) {
+    for (const [id, options] of Object.entries({ a: undefined, b: { drain: '100ms' } as const })) {
+      const stop = new Stop();
+      let signal: AbortSignal | undefined;
+      const jobs = scene.holdfast.defineJob(id, (_, job) => {
+        signal = job.signal;
+        return stop.wait();
+      });
+      await jobs.enqueue(undefined, { id });
+      await stop.reached;
+      await jobs.stop(options);
+      const { state, crashes, error } = (await jobs.get(id))!;
+      assert.deepEqual(
+        [signal!.reason.code, state, crashes, error],
+        ['closed', 'waiting', 0, undefined],
+      );
+    }
+  },
+  async 'stop lets a job finish within drain, and leaves other job types alone'(scene) {
+    const { holdfast, untilJob } = scene;
+    const [stop, otherStop] = [new Stop(), new Stop()];
+    const jobs = holdfast.defineJob(JOB, stop.wait, { atMostOnce: true });
+    const other = holdfast.defineJob('other', otherStop.wait, { atMostOnce: true });
+    const otherResult = other.enqueueAndWait();
+    await jobs.enqueue(undefined, { id: 'a' });
+    await Promise.all([stop.reached, otherStop.reached]);
+    const stopping = jobs.stop({ drain: '1h' });
+    await untilJob('a', 'running');
+    stop.release();
+    await stopping;
+    assert.equal((await jobs.get('a'))!.state, 'completed');
+    otherStop.release();
+    await otherResult;
+  },
+  async "drain limits how long a schedule's stop waits for its run"({ holdfast }) {
+    const stop = new Stop();
+    const schedule = holdfast.defineJob(JOB, stop.wait, { cron: YEARLY });
+    await untilDefined(holdfast);
+    const { id } = await holdfast.schedules.trigger(JOB, { extra: true });
+    await stop.reached;
+    await schedule.stop({ drain: '100ms' });
+    assert.equal((await holdfast.jobs.get(JOB, id))!.state, 'waiting');
+  },
+  async 'stop rejects invalid options without stopping anything'({ holdfast }) {
+    const jobs = holdfast.defineJob(JOB, nothing);
+    for (const options of [{ drain: 'soon' }, { timeout: '1s' }])
+      await fails(jobs.stop(options as never), 'invalid-argument');
+    await jobs.enqueueAndWait();
+  },
+});
+
+function untilDefined(holdfast: Guard): Promise<unknown> {
+  return until('the schedule', async () => (await holdfast.schedules.list()).length > 0);
+}
