@@ -1,50 +1,27 @@
-/** The parts of the library in which faults are planted, and the tests that may notice them. Both are patterns for git. */
+/** The parts of the library in which mutations are planted. All paths are patterns for Git. */
 
 export interface Area {
   readonly sources: readonly string[];
+  /**
+   * The tests that are most likely to notice a mutation. In a long run, this list only affects the
+   * speed, because the survivors go on to face the rest of the suite.
+   */
   readonly tests: readonly string[];
 }
 
 const SOURCES = 'packages/holdfast/src';
 const TESTS = 'packages/holdfast/test';
 const CORE = ['client', 'database', 'jobs'].map((folder) => `${SOURCES}/${folder}/**`);
+const JOB_SUITES = ['test/suites/jobs/**', 'test/suites/schedules/**'];
 
 export const AREAS: Readonly<Record<string, Area>> = {
   core: {
     sources: CORE,
-    tests: [
-      ...CORE,
-      ...['follow', 'operator', 'integrations', 'guard/grants', 'cli/doctor', 'cli/jobs'].map(
-        (folder) => `${SOURCES}/${folder}/**`,
-      ),
-      `${SOURCES}/cli/locks/by-hand.test.ts`,
-      `${SOURCES}/backend/postgres/transaction-locks.test.ts`,
-      `${SOURCES}/guard/suite.slow.test.ts`,
-      `${SOURCES}/test-backend-id.test.ts`,
-      'packages/byzantine/src/group.slow.test.ts',
-      ...['guard-', 'nested-', 'primitives', 'schedule', 'slow-', 'user-', 'watchdog'].map(
-        (start) => `${TESTS}/${start}*`,
-      ),
-      ...['database', 'jobs', 'schedules', 'simulation'].map((suite) => `test/suites/${suite}/*`),
-      ...[
-        'backend-id',
-        'background-releases',
-        'cli/commands',
-        'cli/jobs',
-        'ending',
-        'follow/',
-        'http-locks/handler',
-        'implicit-transactions',
-        'moving-locks',
-        'nestjs-jobs',
-        'observability',
-        'ordinary-code/',
-        'platforms/',
-        'round-trips',
-        'silent-connections',
-        'thrown-values',
-      ].map((start) => `test/integration/${start}*`),
-    ],
+    tests: [...CORE, ...JOB_SUITES, `${TESTS}/*`, 'test/suites/database/**'],
+  },
+  jobs: {
+    sources: [`${SOURCES}/jobs/**`],
+    tests: [`${SOURCES}/**/jobs/**`, `${SOURCES}/**/job*`, ...JOB_SUITES, 'test/**/*job*'],
   },
   rules: {
     sources: [`${SOURCES}/backend/local/*`],

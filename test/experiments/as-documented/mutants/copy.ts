@@ -1,9 +1,10 @@
-/** Manages a copy of the repository, where we apply one mutation at a time and run tests. */
+/** Manages a copy of the repository, where we plant mutations and run tests. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
   chmodSync,
   cpSync,
+  existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -13,6 +14,8 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Context } from '../../../../scripts/experiment.ts';
+import { type Mutant, plant } from './mutations.ts';
+import { addProbes } from './probes.ts';
 
 /** An endless loop also stops the timeouts of its tests. This limit is above those of the configuration. */
 const HANG_MS = 140_000;
@@ -29,6 +32,10 @@ export interface Selection {
   readonly file: string;
   /** The ids that Vitest gives the tests. By default, all tests run. */
   readonly tests?: readonly string[];
+  /** The IDs of tests to leave out. */
+  readonly skipped?: readonly string[];
+  /** Whether this run records coverage. If so, it continues after a failure. */
+  readonly hasProbes?: boolean;
   /**
    * How long the slowest test normally takes. Many mutations make a test hang, and this lets the
    * run give up before the timeout.
@@ -40,7 +47,7 @@ export interface Selection {
  * A file is `opened`, and then `closed` or `broken`. The other event types describe individual
  * tests.
  */
-interface Progress {
+export interface Progress {
   readonly type: 'opened' | 'closed' | 'broken' | 'began' | 'passed' | 'failed';
   readonly file: string;
   readonly id: string;
@@ -49,23 +56,28 @@ interface Progress {
   readonly atMs: number;
 }
 
-export type Event = Progress | { readonly type: 'reached'; readonly place: number };
+export type Event =
+  | Progress
+  | { readonly type: 'reached'; readonly place: number; readonly id?: string };
 
 export interface Outcome {
   readonly hasPassed: boolean;
   readonly events: readonly Event[];
+  readonly passedFiles: readonly string[];
   /** The test or file that has failed first, or hangs. Absent after an unhandled error, or if a file does not load. */
   readonly culprit: Progress | undefined;
 }
 
+/** Lists the files in the working tree that Git doesn't ignore, even if they aren't committed. */
 export function listFiles(patterns: readonly string[] = []): string[] {
-  const args = ['ls-files', ...patterns.map((pattern) => `:(glob)${pattern}`)];
-  return execFileSync('git', args, { encoding: 'utf8' }).trimEnd().split('\n');
+  const args = ['ls-files', '--cached', '--others', '--exclude-standard'];
+  const globs = patterns.map((pattern) => `:(glob)${pattern}`);
+  const output = execFileSync('git', [...args, ...globs], { encoding: 'utf8' });
+  return output.split('\n').filter(existsSync).sort();
 }
 
 export class Copy {
-  readonly eventsPath: string;
-  readonly #originals = new Map<string, Buffer>();
+  readonly #eventsPath: string;
   readonly #folder: string;
   readonly #context: Context;
 
@@ -89,22 +101,41 @@ export class Copy {
   private constructor(context: Context, folder: string) {
     this.#context = context;
     this.#folder = folder;
-    this.eventsPath = join(folder, 'events.jsonl');
+    this.#eventsPath = join(folder, 'events.jsonl');
   }
 
-  change(file: string, text: string): void {
-    const path = join(this.#folder, file);
-    if (!this.#originals.has(path)) this.#originals.set(path, readFileSync(path));
-    writeFileSync(path, text);
+  /** Plants the mutants, and runs the files until the first failure. */
+  runTests(selections: readonly Selection[], mutants: readonly Mutant[]): Promise<Outcome> {
+    return this.#runChanged(selections, mutants, plant);
   }
 
-  restore(): void {
-    for (const [path, bytes] of this.#originals) writeFileSync(path, bytes);
-    this.#originals.clear();
+  /** Runs a whole file, with a probe in place of each mutant. */
+  runWithProbes(file: string, mutants: readonly Mutant[]): Promise<Outcome> {
+    return this.#runChanged([{ file, hasProbes: true }], mutants, (source, own) =>
+      addProbes(source, own, this.#eventsPath),
+    );
   }
 
-  /** Runs the files in order. With `bail`, the first failure ends the run. */
-  async runTests(selections: readonly Selection[], { bail = true } = {}): Promise<Outcome> {
+  /** Reads the sources from the copy, because the repository may be edited during a run. */
+  async #runChanged(
+    selections: readonly Selection[],
+    mutants: readonly Mutant[],
+    change: (source: string, own: readonly Mutant[]) => string,
+  ): Promise<Outcome> {
+    const originals = [...new Set(mutants.map(({ file }) => file))].map((file) => {
+      const path = join(this.#folder, file);
+      const source = readFileSync(path, 'utf8');
+      const own = mutants.filter((mutant) => mutant.file === file);
+      writeFileSync(path, change(source, own));
+      return { path, source };
+    });
+    const outcome = await this.#run(selections);
+    for (const { path, source } of originals) writeFileSync(path, source);
+    return outcome;
+  }
+
+  async #run(selections: readonly Selection[]): Promise<Outcome> {
+    const bail = !selections.some(({ hasProbes }) => hasProbes);
     const child = this.#startVitest(selections);
     this.#context.cleanup(() => child.kill('SIGKILL'));
     // With its own `--bail`, Vitest would still wait for concurrent tests, and for their clean-up.
@@ -113,19 +144,21 @@ export class Copy {
       const culprit = findCulprit(progress);
       const slowestMs = selections.find(({ file }) => file === culprit?.file)?.slowestMs;
       const limitMs = slowestMs && culprit?.type === 'began' ? SUSPICIOUS_MS + slowestMs : HANG_MS;
-      const quietMs = Date.now() - statSync(this.eventsPath).mtimeMs;
+      const quietMs = Date.now() - statSync(this.#eventsPath).mtimeMs;
       if (quietMs > limitMs || progress.some(isFailure)) child.kill('SIGKILL');
     }, 300);
     const [code] = await once(child, 'exit').finally(() => clearInterval(watchdog));
     const events = this.#readEvents();
-    return { hasPassed: code === 0, events, culprit: findCulprit(events.filter(isProgress)) };
+    const progress = events.filter(isProgress);
+    const passedFiles = progress.filter(({ type }) => type === 'closed').map(({ file }) => file);
+    return { hasPassed: code === 0, events, passedFiles, culprit: findCulprit(progress) };
   }
 
   #startVitest(selections: readonly Selection[]): ChildProcess {
     writeFileSync(join(this.#folder, 'selection.json'), JSON.stringify(selections));
-    writeFileSync(this.eventsPath, '');
+    writeFileSync(this.#eventsPath, '');
     // Some tests run programs as another user.
-    chmodSync(this.eventsPath, 0o666);
+    chmodSync(this.#eventsPath, 0o666);
     const files = selections.map(({ file }) => file);
     const paths = files.map((file) => join(this.#folder, file));
     const vitest = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...paths];
@@ -140,7 +173,7 @@ export class Copy {
   }
 
   #readEvents(): Event[] {
-    const lines = readFileSync(this.eventsPath, 'utf8').split('\n').slice(0, -1);
+    const lines = readFileSync(this.#eventsPath, 'utf8').split('\n').slice(0, -1);
     return lines.map((line) => JSON.parse(line));
   }
 }

@@ -1,14 +1,12 @@
 /** Selects the tests that reach a mutation, using the events from a run on unmodified code. */
 import { basename, dirname } from 'node:path';
 import type { Event, Selection } from './copy.ts';
-
-/** A fault in a central line is reached by every test. Files that would begin after this time are left out, which can only lower the score. */
-const TESTS_MS_MAX = 150_000;
+import type { Mutant } from './mutations.ts';
 
 interface Test {
   readonly id: string;
   readonly beganMs: number;
-  /** Includes locations that concurrent tests reached while this test was running. */
+  /** The numbers of the mutants that it reached, or that a child process reached while it ran. */
   readonly places: Set<number>;
   tookMs: number;
   /** Its share of the file's time. Concurrent tests divide the time in which they overlap. */
@@ -31,7 +29,8 @@ export function readCoverage(file: string, events: readonly Event[]): Coverage {
   for (const event of events) {
     const active = running.size > 0 ? [...running.values()] : [setup];
     if (event.type === 'reached') {
-      for (const { places } of active) places.add(event.place);
+      const test = running.get(event.id ?? '');
+      for (const { places } of test ? [test] : active) places.add(event.place);
       continue;
     }
     const { type, id, atMs } = event;
@@ -47,22 +46,21 @@ export function readCoverage(file: string, events: readonly Event[]): Coverage {
 }
 
 /** Test files whose path has the name of the source or of its folder come first. The quickest follow, with a discount for those with many tests. */
-export function chooseTests(all: readonly Coverage[], source: string, place: number): Selection[] {
+export function chooseTests(all: readonly Coverage[], mutant: Mutant): Selection[] {
+  const { file: source, number: place } = mutant;
   const names = [`/${basename(source, '.ts')}.`, `/${basename(dirname(source))}`];
   const candidates = all.flatMap(({ file, tests, setup }) => {
     const reaching = tests.filter(({ places }) => places.has(place) || setup.places.has(place));
     const costMs = reaching.reduce((sum, test) => sum + test.costMs, setup.costMs);
     const price = costMs / Math.sqrt(reaching.length);
     const rank = names.some((name) => file.includes(name)) ? -1 / price : price;
-    return reaching.length > 0 ? [{ file, reaching, costMs, rank }] : [];
+    return reaching.length > 0 ? [{ file, reaching, rank }] : [];
   });
-  const chosen: Selection[] = [];
-  let totalMs = 0;
-  for (const { file, reaching, costMs } of candidates.sort((a, b) => a.rank - b.rank)) {
-    if (totalMs > TESTS_MS_MAX) break;
-    totalMs += costMs;
-    const slowestMs = Math.max(...reaching.map(({ tookMs }) => tookMs));
-    chosen.push({ file, tests: reaching.map(({ id }) => id), slowestMs });
-  }
-  return chosen;
+  return candidates
+    .sort((a, b) => a.rank - b.rank)
+    .map(({ file, reaching }) => ({
+      file,
+      tests: reaching.map(({ id }) => id),
+      slowestMs: Math.max(...reaching.map(({ tookMs }) => tookMs)),
+    }));
 }

@@ -2,10 +2,8 @@
  * Inserts a probe at each mutation site to report when it's reached. Unlike V8 coverage, probes
  * also work in child processes, bundles, and modules transformed by Vite.
  */
-import { readFileSync } from 'node:fs';
 import { parseAst } from 'vitest/node';
-import type { Event } from './copy.ts';
-import { compile, type Mutation, plant } from './mutations.ts';
+import { compile, type Mutant } from './mutations.ts';
 
 interface SyntaxNode {
   readonly type?: string;
@@ -18,19 +16,22 @@ const TYPES = /^(Binary|Logical|Unary|Object|Array|New)Expression$/;
 const FIELDS =
   /^(ExpressionStatement.expression|(Return|Throw)Statement.argument|VariableDeclarator.init|PropertyDefinition.value|AssignmentPattern.right|IfStatement.test)$/;
 
-/** Returns the code of the file with its probes, which append to the file `events`. A place is an index into `mutations`. */
-export function addProbes(file: string, mutations: readonly Mutation[], events: string): string {
-  const source = readFileSync(file, 'utf8');
+/** Returns the source file's code with a probe for each mutant. The probes append to `events`. */
+export function addProbes(source: string, mutants: readonly Mutant[], events: string): string {
   const code = compile(source);
   const characters = code.split('');
-  for (const [place, mutation] of mutations.entries()) {
-    if (mutation.file !== file) continue;
+  for (const { number, line, after } of mutants) {
     // An empty statement would change the layout before its place.
-    const after = mutation.after.replace(/^\s*;$/, '$removed;');
-    const changed = compile(plant(source, { ...mutation, after }));
+    const text = after.replace(/^\s*;$/, '$removed;');
+    const changed = compile(
+      source
+        .split('\n')
+        .with(line - 1, text)
+        .join('\n'),
+    );
     const offset = characters.findIndex((_, index) => code[index] !== changed[index]);
     const node = findExpression(parseAst(code), offset);
-    const probe = writeProbe(place, events);
+    const probe = writeProbe(number, events);
     if (node) {
       characters[node.start] = `(${probe}, ${characters[node.start]}`;
       characters[node.end - 1] += ')';
@@ -50,9 +51,9 @@ function findExpression(parent: SyntaxNode, offset: number): SyntaxNode | undefi
   return undefined;
 }
 
+/** Each probe reports once per test. Outside Vitest's process, it reports once and names no test. */
 function writeProbe(place: number, events: string): string {
-  const event: Event = { type: 'reached', place };
-  const args = JSON.stringify([events, `${JSON.stringify(event)}\n`]);
-  const report = `globalThis.process?.getBuiltinModule('fs').appendFileSync(...${args})`;
-  return `(globalThis.reachedPlaces ??= new Set()).has(${place}) || (reachedPlaces.add(${place}), ${report})`;
+  return `((event = JSON.stringify({ type: 'reached', place: ${place}, id: globalThis.runningTest?.getStore() })) =>
+    (globalThis.reportedEvents ??= new Set()).has(event) || (reportedEvents.add(event),
+    globalThis.process?.getBuiltinModule('fs').appendFileSync(${JSON.stringify(events)}, event + '\\n')))()`;
 }

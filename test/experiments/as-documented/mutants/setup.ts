@@ -2,18 +2,26 @@
  * The Vitest setup file for the mutated copy of the repository. It skips tests that aren't in
  * `selection.json`, and logs test events to `events.jsonl`.
  */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { appendFileSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { beforeAll, beforeEach, type RunnerTask } from 'vitest';
+import { aroundEach, beforeAll, beforeEach, type RunnerTask } from 'vitest';
 import type { Event, Selection } from './copy.ts';
 
 const EVENTS = resolve('events.jsonl');
 const selections: Selection[] = JSON.parse(readFileSync('selection.json', 'utf8'));
 
+// Concurrent tests overlap, so probes use the async context to find out which test reached them.
+if (selections.some(({ hasProbes }) => hasProbes)) {
+  const runningTest = new AsyncLocalStorage<string>();
+  Object.assign(globalThis, { runningTest });
+  aroundEach((runTest, { task }) => runningTest.run(task.id, runTest));
+}
+
 // biome-ignore lint/correctness/noEmptyPattern: Vitest requires a pattern here.
 beforeAll(({}, file) => {
   const selection = selections.find((one) => one.file === file.name)!;
-  if (selection.tests) skipOthers(file, selection.tests);
+  skipOthers(file, selection);
   record('opened', file);
   return () => record(hasFailed(file) ? 'broken' : 'closed', file);
 });
@@ -24,9 +32,10 @@ beforeEach(({ task, onTestFinished }) => {
 });
 
 /** Also skips each suite without a wanted test, so that it starts no server. */
-function skipOthers(task: RunnerTask, wanted: readonly string[]): void {
-  if (!wanted.some((id) => `${id}_`.startsWith(`${task.id}_`))) task.mode = 'skip';
-  if (task.type === 'suite') for (const child of task.tasks) skipOthers(child, wanted);
+function skipOthers(task: RunnerTask, selection: Selection): void {
+  const isWanted = selection.tests?.some((id) => `${id}_`.startsWith(`${task.id}_`)) ?? true;
+  if (!isWanted || selection.skipped?.includes(task.id)) task.mode = 'skip';
+  if (task.type === 'suite') for (const child of task.tasks) skipOthers(child, selection);
 }
 
 function hasFailed(task: RunnerTask): boolean {
@@ -45,5 +54,5 @@ function record(type: Exclude<Event['type'], 'reached'>, task: RunnerTask): void
   const event: Event = { type, id, name, error, file: file.name, atMs: process.uptime() * 1_000 };
   appendFileSync(EVENTS, `${JSON.stringify(event)}\n`);
   // Each probe reports once, until this set is replaced.
-  Object.assign(globalThis, { reachedPlaces: new Set() });
+  Object.assign(globalThis, { reportedEvents: new Set() });
 }
