@@ -3,7 +3,7 @@
  * The survivors need a manual review, because some only slow the code down or change nothing.
  *
  * 1. The area's quick tests run on unmodified code, to record which locations each test reaches.
- * 2. Each mutation is planted alone, and faces the quick tests that reach it.
+ * 2. Each mutation is planted alone, and faces the most promising of the tests that reach it.
  * 3. The survivors are planted together, and face every test file in full, so the score doesn't
  *    depend on the coverage from step 1. When a test fails, bisection finds the mutation that
  *    caused it. One survivor could hide another here, which can only lower the score.
@@ -41,10 +41,10 @@ const COPIES_MAX = 6;
 const FILES_PER_RUN = 6;
 const ALL_TESTS = ['packages/*/src/**', 'packages/*/test/**', 'test/**'];
 /**
- * Tests that build the library are left out. A mutation can break the build with a type error, and
- * counting that would flatter the score.
+ * Matches the tests that build the library or compare its generated files. They're left out,
+ * because they can fail without running the mutated line, which would flatter the score.
  */
-const BUILDS_LIBRARY = /^import .*\/(packed\.mjs|block-types\.ts)';$/m;
+const BUILDS_LIBRARY = /^import .*\/(packed\.mjs|embed\.mjs|block-types\.ts)';$/m;
 
 interface Run {
   readonly copies: readonly Copy[];

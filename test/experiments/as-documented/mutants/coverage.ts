@@ -3,6 +3,12 @@ import { basename, dirname } from 'node:path';
 import type { Event, Selection } from './copy.ts';
 import type { Mutant } from './mutations.ts';
 
+/**
+ * Every test reaches a central line. After this much time, it's cheaper to leave the remaining
+ * files to the run that all the survivors share.
+ */
+const TESTS_MS_MAX = 60_000;
+
 interface Test {
   readonly id: string;
   readonly beganMs: number;
@@ -54,13 +60,15 @@ export function chooseTests(all: readonly Coverage[], mutant: Mutant): Selection
     const costMs = reaching.reduce((sum, test) => sum + test.costMs, setup.costMs);
     const price = costMs / Math.sqrt(reaching.length);
     const rank = names.some((name) => file.includes(name)) ? -1 / price : price;
-    return reaching.length > 0 ? [{ file, reaching, rank }] : [];
+    return reaching.length > 0 ? [{ file, reaching, costMs, rank }] : [];
   });
-  return candidates
-    .sort((a, b) => a.rank - b.rank)
-    .map(({ file, reaching }) => ({
-      file,
-      tests: reaching.map(({ id }) => id),
-      slowestMs: Math.max(...reaching.map(({ tookMs }) => tookMs)),
-    }));
+  const chosen: Selection[] = [];
+  let totalMs = 0;
+  for (const { file, reaching, costMs } of candidates.sort((a, b) => a.rank - b.rank)) {
+    if (totalMs > TESTS_MS_MAX) break;
+    totalMs += costMs;
+    const slowestMs = Math.max(...reaching.map(({ tookMs }) => tookMs));
+    chosen.push({ file, tests: reaching.map(({ id }) => id), slowestMs });
+  }
+  return chosen;
 }
