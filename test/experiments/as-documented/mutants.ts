@@ -22,7 +22,7 @@ import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { isTest } from '#support/source-tree.ts';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import { AREAS, type Area } from './mutants/areas.ts';
+import { AREAS, type Area, listTests } from './mutants/areas.ts';
 import { Copy, listFiles } from './mutants/copy.ts';
 import { chooseTests, readCoverage } from './mutants/coverage.ts';
 import { changesCode, describe, type Mutant, mutationsOf, relocate } from './mutants/mutations.ts';
@@ -39,12 +39,6 @@ const NOTICED_MIN = 0.85;
 const COPIES_MAX = 6;
 /** Starting Vitest takes longer than most test files do, so several files share a run. */
 const FILES_PER_RUN = 6;
-const ALL_TESTS = ['packages/*/src/**', 'packages/*/test/**', 'test/**'];
-/**
- * Matches the tests that build the library or compare its generated files. They're left out,
- * because they can fail without running the mutated line, which would flatter the score.
- */
-const BUILDS_LIBRARY = /^import .*\/(packed\.mjs|embed\.mjs|block-types\.ts)';$/m;
 
 interface Run {
   readonly copies: readonly Copy[];
@@ -61,7 +55,8 @@ async function run(context: Context): Promise<Report> {
   const log = (line: string) =>
     context.log(`[${((Date.now() - beganMs) / 60_000).toFixed(1)} min] ${line}`);
   const mutants = options.from ? load(context) : drawAndSave(context, area);
-  const [likely, all] = [listTests(area.tests), listTests(ALL_TESTS)];
+  const all = listTests();
+  const likely = listFiles(area.tests).filter((file) => all.includes(file));
   // Some tests run programs as another user.
   chmodSync(scratch, 0o755);
   const copies = Array.from({ length: long ? COPIES_MAX : 2 }, (_, index) =>
@@ -160,12 +155,6 @@ async function shareOut<Item, Result>(
     }),
   );
   return results;
-}
-
-function listTests(patterns: readonly string[]): string[] {
-  return listFiles(patterns).filter(
-    (file) => isTest(file) && !BUILDS_LIBRARY.test(readFileSync(file, 'utf8')),
-  );
 }
 
 function drawAndSave({ options, long, seed, log }: Context, area: Area): Mutant[] {

@@ -1,5 +1,7 @@
-/** The parts of the library in which mutations are planted. All paths are patterns for Git. */
+/** The parts of the library in which mutations are planted, and the tests that may notice them. */
+import { isTest, readTree, resolveFrom } from '#support/source-tree.ts';
 
+/** Both lists contain patterns for Git. */
 export interface Area {
   readonly sources: readonly string[];
   /**
@@ -49,3 +51,22 @@ export const AREAS: Readonly<Record<string, Area>> = {
     ],
   },
 };
+
+/** These scripts build the library, generate its files, or load examples that need a build. */
+const BUILD_SCRIPTS = ['scripts/packed.mjs', 'scripts/embed.mjs', 'scripts/catalog.ts'];
+
+/**
+ * Lists every test file that doesn't depend on a build script. A mutation can break the build with
+ * a mere type error, and counting that would flatter the score.
+ */
+export function listTests(): string[] {
+  const tree = readTree();
+  const needsBuild = (test: string) => {
+    const loaded = new Set([test]);
+    for (const path of loaded)
+      for (const name of tree.get(path)?.imports ?? [])
+        loaded.add(name.startsWith('.') ? resolveFrom(path, name) : name.replace('#', 'test/'));
+    return BUILD_SCRIPTS.some((script) => loaded.has(script));
+  };
+  return [...tree.keys()].filter((path) => isTest(path) && !needsBuild(path)).sort();
+}
