@@ -7,6 +7,7 @@ import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { replaceOnce } from '#support/replace-once.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
@@ -15,7 +16,6 @@ import { createHoldfast } from '../../packages/holdfast/src/database/postgres/in
 import type { Holdfast, JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
-import { replaceOnce } from '../experiments/as-documented/tutorials/reader.ts';
 
 const BLOCKS = findBlocks(readFileSync('docs/guides/delays-and-ordering.md', 'utf8'));
 const [SCHEMA, SETUP, REMINDER, WEBHOOKS, DELIVERIES, REINDEX, TIMER, CANCEL, SNOOZE, PAYMENT] =

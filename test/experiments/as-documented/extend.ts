@@ -8,12 +8,12 @@ import { execFile } from 'node:child_process';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { replaceOnce } from '#support/replace-once.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
 import { findBlocks } from '../../../scripts/markdown.ts';
 import { installPacked } from '../../../scripts/packed.mjs';
 import { tool } from '../../../scripts/tool.mjs';
-import { replaceOnce } from './tutorials/reader.ts';
 
 const SUITES = {
   'database guard': 'guard.test.js',

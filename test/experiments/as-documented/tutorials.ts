@@ -8,13 +8,14 @@
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { basename, delimiter, dirname, join } from 'node:path';
+import { replaceOnce } from '#support/replace-once.ts';
 import { startKubernetes } from '#support/servers/kubernetes.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { locate } from '../../../scripts/packages.mjs';
 import { pack } from '../../../scripts/packed.mjs';
-import { followTutorial, replaceOnce } from './tutorials/reader.ts';
+import { followTutorial } from './tutorials/reader.ts';
 
 const UNGUARDED_WRITE = "await (await import('node:fs/promises')).writeFile('data/";
 

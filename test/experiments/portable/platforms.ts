@@ -9,11 +9,12 @@
  */
 import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { replaceOnce } from '#support/replace-once.ts';
 import { emulate, POSTGRES_PLATFORMS } from '#support/servers/postgres-platforms.ts';
 import { REDIS_PLATFORMS } from '#support/servers/redis-platforms.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
-import { followTutorial, replaceOnce } from '../as-documented/tutorials/reader.ts';
+import { followTutorial } from '../as-documented/tutorials/reader.ts';
 import { CONTROLS } from '../as-documented/tutorials.ts';
 
 interface Platform {

@@ -6,11 +6,11 @@
  */
 import { cpSync, readFileSync, symlinkSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { replaceOnce } from '#support/replace-once.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
 import { installPacked } from '../../../scripts/packed.mjs';
-import { replaceOnce } from '../as-documented/tutorials/reader.ts';
 import { CONTROLS } from '../as-documented/tutorials.ts';
 import { followUnderWine } from './windows/tutorial.ts';
 import { PROGRAMS, startWine, WINE, type Wine } from './windows/wine.ts';

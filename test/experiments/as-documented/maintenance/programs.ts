@@ -4,10 +4,10 @@ import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node
 import { get } from 'node:http';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { replaceOnce } from '#support/replace-once.ts';
 import { findBlocks } from '../../../../scripts/markdown.ts';
 import { installPacked } from '../../../../scripts/packed.mjs';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
-import { replaceOnce } from '../tutorials/reader.ts';
 import type { Counter, Program } from './deployment.ts';
 
 /** The last commit of 1.0.0-rc.4. */

@@ -7,6 +7,7 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { replaceOnce } from '#support/replace-once.ts';
 import { findBlocks } from '../../../../scripts/markdown.ts';
 import { installPacked, pack } from '../../../../scripts/packed.mjs';
 
@@ -32,12 +33,6 @@ export async function followTutorial(page: string, reader: Reader): Promise<stri
     else if (generalize(output) !== generalize(code)) return output.trim();
   }
   return undefined;
-}
-
-export function replaceOnce(whole: string, from: string, to: string): string {
-  const parts = whole.split(from);
-  if (parts.length !== 2) throw new Error(`found ${parts.length - 1} times: ${from}`);
-  return parts.join(to);
 }
 
 /** Removes the numbers that differ from run to run. */
