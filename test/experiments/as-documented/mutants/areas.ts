@@ -56,8 +56,8 @@ export const AREAS: Readonly<Record<string, Area>> = {
 const BUILD_SCRIPTS = ['scripts/packed.mjs', 'scripts/embed.mjs', 'scripts/catalog.ts'];
 
 /**
- * Lists every test file that doesn't depend on a build script. A mutation can break the build with
- * a mere type error, and counting that would flatter the score.
+ * Lists every test file that doesn't depend on a build script or run the compiler. A mutation can
+ * break those with a mere type error, and counting that would flatter the score.
  */
 export function listTests(): string[] {
   const tree = readTree();
@@ -66,7 +66,9 @@ export function listTests(): string[] {
     for (const path of loaded)
       for (const name of tree.get(path)?.imports ?? [])
         loaded.add(name.startsWith('.') ? resolveFrom(path, name) : name.replace('#', 'test/'));
-    return BUILD_SCRIPTS.some((script) => loaded.has(script));
+    return [...loaded].some(
+      (path) => BUILD_SCRIPTS.includes(path) || /\btsc\b/.test(tree.get(path)?.code ?? ''),
+    );
   };
   return [...tree.keys()].filter((path) => isTest(path) && !needsBuild(path)).sort();
 }

@@ -109,7 +109,7 @@ export class Copy {
     return this.#runChanged(selections, mutants, plant);
   }
 
-  /** Runs a whole file, with a probe in place of each mutant. */
+  /** Runs a whole file, with a probe at each mutant's location. */
   runWithProbes(file: string, mutants: readonly Mutant[]): Promise<Outcome> {
     return this.#runChanged([{ file, hasProbes: true }], mutants, (source, own) =>
       addProbes(source, own, this.#eventsPath),
