@@ -63,6 +63,7 @@ export type {
   JobEntry,
   JobHandle,
   JobOptions,
+  StopOptions,
 } from './jobs/calls.ts';
 export type { DatabaseScheduleOptions } from './jobs/schedules/options.ts';
 export type { Witnesses } from './model/certification.ts';

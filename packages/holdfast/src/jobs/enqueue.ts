@@ -23,12 +23,13 @@ import {
   type Statement,
   select,
 } from './store/statements.ts';
-import { BATCH_ROWS, inBatches, type Tables } from './store/tables.ts';
+import { BATCH_ROWS, inBatches, type SendOptions, type Tables } from './store/tables.ts';
 import { encodePayload, ensureSamePayload, type StoredPayload } from './values.ts';
 
 /** Until the job is stored, `due_at` is only an estimate if it has `delayMs`, and `ticket` is missing. */
 export type NewJob = NewRow<JobRow> & JobIdentity & StoredPayload & { readonly delayMs?: number };
 export type JobList = Iterable<JobEntry<unknown>>;
+type Insert = Extract<Statement, { kind: 'insert' }>;
 type Steps<T> = Generator<Statement, T, unknown>;
 
 const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at', 'check_at'] as const;
@@ -94,11 +95,12 @@ export async function storeJobs(
   // For a list, read first, so that a duplicate ID with a different payload is caught before
   // anything is stored.
   const steps = insertJobs(tables, sortForAutocommit(rows), { readsFirst: rows.length > 1 });
+  const sendInsert = createInserter(tables, limits);
   let hasStored = false;
   try {
     return await runSteps(steps, async (statement) => {
       if (statement.kind === 'insert') {
-        const count = await sendInsert(tables, statement, limits);
+        const count = await sendInsert(statement);
         hasStored = true;
         return count;
       }
@@ -114,34 +116,46 @@ export async function storeJobs(
 }
 
 /**
- * After a lost response, the jobs may be stored already. Sending them again is only harmless while
- * their rows are still there, so this gives up if they may have been pruned or replaced.
+ * Returns a function that sends one call's inserts. After a lost response or a partial count, we don't know which of the jobs
+ * were stored. Inserting them again is only harmless while their rows would still be there.
  */
-function sendInsert(
-  tables: Tables,
-  statement: Extract<Statement, { kind: 'insert' }>,
-  limits: Limits,
-): Promise<unknown> {
-  const sentAtMs = tables.host.clock.now();
-  return tables.retry(limits, async (left, lastError) => {
-    if (lastError?.outcome === 'unknown') {
+function createInserter(tables: Tables, limits: Limits): (statement: Insert) => Promise<number> {
+  const { clock } = tables.host;
+  const firstSentAtMs = new Map<string, number>();
+  return (statement) =>
+    tables.retry(limits, async (left) => {
       const rows = statement.rows as readonly (JobId & JobIdentity & AnyRow)[];
-      const where = { key: rows.map(toRetiredKey) };
-      const [retired] = await tables.send([select('jobs', { columns: ['id'], where })], left);
-      if (retired.length > 0 || mayBePruned(tables, sentAtMs)) throw mayHaveRunError(rows[0]!);
-    }
-    return (await tables.send([statement], left))[0];
-  });
+      const earlierMs = firstSentAtMs.get(rows[0]!.key);
+      if (earlierMs !== undefined) await ensureNotGone(tables, { rows, earlierMs }, left);
+      const sentAtMs = earlierMs ?? clock.now();
+      let isUnsure = false;
+      try {
+        const [count] = await tables.send([statement as Statement<number>], left);
+        isUnsure = count > 0 && count < rows.length;
+        return count;
+      } catch (error) {
+        isUnsure = Object(error).outcome === 'unknown';
+        throw error;
+      } finally {
+        if (isUnsure) for (const { key } of rows) firstSentAtMs.set(key, sentAtMs);
+      }
+    });
 }
 
-/** Whether a job that was inserted at this time could be gone before another insert arrives. Half of the grace period is the margin for that insert. */
-function mayBePruned({ host }: Tables, insertedAtMs: number): boolean {
-  return host.clock.now() >= insertedAtMs + host.retentionMs + GRACE_MS / 2;
-}
-
-function mayHaveRunError({ name, id }: JobId): HoldfastError {
+/** Throws if jobs that may have been inserted at `earlierMs` could have been pruned since, or if a newer job has taken one's ID. */
+async function ensureNotGone(
+  tables: Tables,
+  { rows, earlierMs }: { rows: readonly (JobId & JobIdentity)[]; earlierMs: number },
+  options: SendOptions,
+): Promise<void> {
+  const { clock, retentionMs } = tables.host;
+  const where = { key: rows.map(toRetiredKey) };
+  const [[retired]] = await tables.send([select('jobs', { columns: ['id'], where })], options);
+  // The other half of the grace period is the margin for the insert that we're about to send.
+  if (!retired && clock.now() < earlierMs + retentionMs + GRACE_MS / 2) return;
+  const { name, id } = { ...rows[0]!, ...retired };
   const text = `The database didn't confirm that it stored the "${name}" job "${id}". By now, the job may have run and expired, so Holdfast didn't enqueue it again. Check before you try again, and consider a longer \`retention\`.`;
-  return new HoldfastError('not-found', text, { outcome: 'unknown' });
+  throw new HoldfastError('not-found', text, { outcome: 'unknown' });
 }
 
 /**
@@ -196,7 +210,6 @@ function* insertJobs(
 /** If an insert reports fewer rows than expected, a read determines which ones this call stored. */
 function* insertBatch(tables: Tables, batch: readonly NewJob[]): Steps<JobIdentity[]> {
   const { insertsOneByOne } = tables.host.requireStore();
-  const sentAtMs = tables.host.clock.now();
   const duplicates: JobIdentity[] = [];
   let left = insertsOneByOne ? batch : sortByKey(batch);
   for (let round = 0; round < ROUNDS_MAX; round++) {
@@ -205,7 +218,6 @@ function* insertBatch(tables: Tables, batch: readonly NewJob[]): Steps<JobIdenti
     duplicates.push(...found.duplicates);
     left = found.missing;
     if (left.length === 0) return duplicates;
-    if (mayBePruned(tables, sentAtMs)) throw mayHaveRunError(left[0]!);
   }
   const text = `Couldn't insert or read the job "${left[0]!.id}". Try again.`;
   throw new HoldfastError('conflict', text);

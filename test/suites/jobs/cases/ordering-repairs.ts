@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { holdNext, isBlocked, KEY, keyed, readRow } from '../keys.ts';
+import { GRANT, holdNext, isBlocked, KEY, keyed, readRow } from '../keys.ts';
 import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 const CANCEL = /"set":\{"state":"cancelled"/;
@@ -14,6 +14,21 @@ function first(handler: (job: Job<unknown>) => unknown) {
 }
 
 const DOUBT_CASES = cases([], {
+  async "a late response to an abandoned effect doesn't run its job after newer ones"(scene) {
+    const { holdfast, decide, untilJob, untilEffect } = scene;
+    const call = new Stop();
+    const charge = (job: Job<unknown>) => job.effect('charge', call.wait, { timeout: '2s' });
+    await holdfast.defineJob(JOB, first(charge)).enqueueMany(keyed('ab'));
+    await untilJob('a', 'in-doubt');
+    await decide('charge', 'abandon');
+    await untilJob('b', 'completed');
+    const { attempts } = await untilJob('a', 'cancelled');
+    call.release();
+    await untilEffect('charge', 'late-response');
+    await decide('charge', 'acknowledge');
+    const after = await readRow(scene.own, 'a');
+    assert.deepEqual([after.state, after.attempts], ['cancelled', attempts]);
+  },
   async 'a job that times out in the middle of a call keeps its key until the call returns'({
     holdfast,
     own,
@@ -95,6 +110,21 @@ const DOUBT_CASES = cases([], {
 });
 
 const REPAIR_CASES = cases([], {
+  async "a stale grant doesn't let a retried job overtake an older one"(scene) {
+    const { holdfast, open, changeRow, own } = scene;
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+    await changeRow('a', { state: 'failed', check_at: null });
+    const paused = await open();
+    const grant = holdNext(paused, GRANT);
+    paused.holdfast.defineJob(JOB, nothing);
+    await grant.reached;
+    // Meanwhile, the job runs on another worker and fails, and an operator retries both jobs.
+    await changeRow('b', { state: 'failed' });
+    for (const id of 'ab') await holdfast.jobs.retry(JOB, id);
+    paused.refuse();
+    await grant.resume();
+    assert.equal((await readRow(own, 'b')).state, 'queued');
+  },
   async "a cancel by key also cancels the successor from the holder's last commit"({
     holdfast,
     own,

@@ -3,6 +3,7 @@
  * work and don't break any guarantees.
  */
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import type pg from 'pg';
 import postgres from 'postgres';
@@ -309,7 +310,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     /** Returns a worker that has finished its first poll and will never poll again. */
     async function openIdleWorker(
       name: string,
-      handler: (job: { id: string }) => unknown,
+      handler: (job: { id: string; signal: AbortSignal }) => unknown,
       concurrency = 5,
     ) {
       const { holdfast } = await open({ clock: withoutPolls });
@@ -347,6 +348,19 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
           expect(await jobs.enqueueAndWait(undefined, { id, ...options })).toBe(id);
       },
     );
+
+    it('abort a job that another process has cancelled', async () => {
+      const started = deferred<AbortSignal>();
+      const jobs = await openIdleWorker('cancelled', ({ signal }) => {
+        started.resolve(signal);
+        return once(signal, 'abort');
+      });
+      await jobs.enqueue(undefined, { id: 'a' });
+      const signal = await started.promise;
+      await (await open()).holdfast.jobs.cancel('cancelled', 'a');
+      await eventually(() => signal.aborted, 'the abort');
+      expect(signal.reason).toMatchObject({ code: 'cancelled' });
+    });
 
     it('wake another worker when the enqueuing process has no free slot', async () => {
       const [busy, ran] = [deferred<void>(), deferred<void>()];
