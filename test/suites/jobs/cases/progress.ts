@@ -1,6 +1,6 @@
 /** Checks that a job runs out of retries if it isn't getting anywhere, and only then. */
 import assert from 'node:assert/strict';
-import type { Job, JobOptions } from '../../../../packages/holdfast/src/index.ts';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { nothing } from '../../database/scene.ts';
 import { readRow } from '../keys.ts';
 import { type Case, cases, fail, JOB, range, type Scene, Stop, until } from '../scene.ts';
@@ -31,16 +31,15 @@ export const PROGRESS_CASES: Case[] = cases([], {
     assert.equal(outcome, 'failed in attempt 4');
     assert.deepEqual(resumedFrom, [0, 1, 2, 1]);
   },
-  async 'a handler that repeats more checkpoints than the row remembers runs out of retries'(
-    scene,
-  ) {
-    const handler: Handler = async (job) => {
-      for (let page = 1; page <= 130; page++) await job.saveCheckpoint(page);
+  async "getting back to the checkpoint that an attempt started from isn't progress"(scene) {
+    await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    // After a long enough cycle, the row no longer remembers the job's earlier checkpoints.
+    await scene.changeRow('a', { checkpoint: '50', attempts: 2, failures: 2 });
+    const outcome = await runToEnd(scene, async (job) => {
+      for (const percent of [10, 50]) await job.saveCheckpoint(percent);
       fail();
-    };
-    assert.equal(await runToEnd(scene, handler, { retries: 1 }), 'failed in attempt 2');
-    const { recent_checkpoints } = await readRow(scene.own, 'a');
-    assert.equal(recent_checkpoints!.split(' ').length, 128);
+    });
+    assert.equal(outcome, 'failed in attempt 3');
   },
   async "a handler that keeps reaching new checkpoints doesn't run out of retries"(scene) {
     const outcome = await runToEnd(scene, async (job) => {
@@ -96,15 +95,11 @@ export const PROGRESS_CASES: Case[] = cases([], {
 });
 
 /** Runs one job with two retries until it completes or fails, and says which attempt that happened in. */
-async function runToEnd(
-  { holdfast }: Scene,
-  handler: Handler,
-  options: JobOptions<number> = {},
-): Promise<string> {
+async function runToEnd({ holdfast }: Scene, handler: Handler): Promise<string> {
   const jobs = holdfast.defineJob(
     JOB,
     (_, job) => (job.attempt < ATTEMPTS_MAX ? handler(job) : undefined),
-    { retries: 2, backoff: 0, ...options, initialCheckpoint: 0 },
+    { retries: 2, backoff: 0, initialCheckpoint: 0 },
   );
   await jobs.enqueue(undefined, { id: 'a' });
   return await until('the job to end', async () => {
