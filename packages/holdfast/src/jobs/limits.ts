@@ -23,9 +23,10 @@ export function parseLimits(
   checkOptions(options, { ...others, waitTimeout: true, signal: true });
   const { waitTimeout, signal } = options;
   checkSignal(signal);
-  if (waitTimeout === undefined || waitTimeout === Infinity) return { waitMs: waitTimeout, signal };
+  if (waitTimeout === undefined || waitTimeout === Infinity)
+    return { waitMs: waitTimeout, signal, isCall: true };
   const waitMs = parseDuration(waitTimeout, 'waitTimeout');
-  return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal };
+  return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal, isCall: true };
 }
 
 /** Returns `drain` in milliseconds. Throws `invalid-argument` if an option is unknown or invalid. */

@@ -6,7 +6,7 @@ import { abortError } from './errors.ts';
 /** Registers `fail` to be called when a wait is cancelled. Returns a function that removes it. */
 type OnCancel = (fail: (error: unknown) => void) => () => void;
 
-function cancelledBy(signal: AbortSignal): OnCancel {
+export function cancelledBy(signal: AbortSignal): OnCancel {
   return (fail) => endOf({ signal }).onEnd(() => fail(abortError(signal, 'rejected')));
 }
 
@@ -22,6 +22,10 @@ export class ConcurrencyLimit {
 
   get isIdle(): boolean {
     return this.#running === 0;
+  }
+
+  get isFull(): boolean {
+    return this.#running >= this.#max;
   }
 
   /**
@@ -45,7 +49,7 @@ export class ConcurrencyLimit {
    * resolves once you have one.
    */
   enter(onCancel?: OnCancel, queue = ''): Promise<void> | undefined {
-    if (this.#running >= this.#max) return this.#wait(onCancel, queue);
+    if (this.isFull) return this.#wait(onCancel, queue);
     this.#running++;
     return undefined;
   }

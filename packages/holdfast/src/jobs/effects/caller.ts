@@ -140,15 +140,17 @@ export class Caller {
 
   async #inTurn<T>(intend: () => Promise<T>): Promise<T> {
     const { clock } = this.#tables.host;
-    const { id, options, limits } = this.#request;
+    const { options, limits } = this.#request;
     const queue = this.#services.intents[options.store ? 'withStore' : 'others'];
-    await queue.enter((fail) =>
-      clock.wakeAt(clock.now() + (limits.waitMs ?? WAIT_MS), () => fail(waitError(id))),
-    );
+    const untilMs = clock.now() + (limits.waitMs ?? WAIT_MS);
+    await queue.enter({ untilMs, isPatient: limits.waitMs === undefined });
+    let hasSucceeded = false;
     try {
-      return await intend();
+      const result = await intend();
+      hasSucceeded = true;
+      return result;
     } finally {
-      queue.leave();
+      queue.leave(hasSucceeded);
     }
   }
 

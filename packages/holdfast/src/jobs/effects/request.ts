@@ -1,5 +1,5 @@
 /** Validates the arguments to `holdfast.effect` and `job.effect`. */
-import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+
 import { parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { JobId } from '../../model/jobs.ts';
@@ -9,6 +9,7 @@ import { IDEMPOTENCY_OPTIONS } from '../idempotency-keys.ts';
 import { parseLimits } from '../limits.ts';
 import type { Shutdown } from '../shutdown.ts';
 import type { JobRow } from '../store/schema.ts';
+import type { CallQueue } from '../store/call-queue.ts';
 import type { Statement } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { encodePayload, type StoredPayload } from '../values.ts';
@@ -21,7 +22,7 @@ export interface EffectServices {
    * Intent writes queue here rather than in the pool, where they would delay saving responses.
    * Effects with `store` have their own queue because they can't use the spare connection.
    */
-  readonly intents: Readonly<Record<'withStore' | 'others', ConcurrencyLimit>>;
+  readonly intents: Readonly<Record<'withStore' | 'others', CallQueue>>;
 }
 
 /** The part of a job attempt that its effects use. `commit` is fenced. */
