@@ -4,6 +4,8 @@ import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
 import type { JobAction } from '../../holdfast/src/operator/console/protocol.ts';
+import { countNoun, OUT_OF_ORDER } from '../../holdfast/src/operator/advice.ts';
+import type { RunOutcome } from '../../holdfast/src/operator/schedules.ts';
 import type { Outcome } from '../../holdfast/src/operator/repairs.ts';
 import { about, act, read } from './api.ts';
 import type { Query } from './route.ts';
@@ -46,21 +48,29 @@ export async function repair(
   return ((await act(action, query, body)) as Outcome).text;
 }
 
-/** With a `warning`, the action needs a confirmation. Its button appears somewhere else, so a double click can't press it. */
-export function ActionButton(props: {
+interface ActionProps {
   readonly label: string;
   readonly action: JobAction | 'run';
   readonly query: Query;
   readonly warning?: string | undefined;
   readonly start: ReturnType<typeof useAction>[1];
-}): JSX.Element {
+}
+
+/** With a `warning`, the action needs a confirmation. Its button appears somewhere else, so a double click can't press it. */
+export function ActionButton(
+  props: ActionProps & { readonly onOutcome?: (outcome: Outcome) => void },
+): JSX.Element {
   const isAsking = useSignal(false);
   const toggle = (): void => {
     isAsking.value = !isAsking.value;
   };
   const send = (): void => {
     isAsking.value = false;
-    void props.start(() => repair(props.action, props.query));
+    void props.start(async () => {
+      const outcome = (await act(props.action, props.query)) as Outcome;
+      props.onOutcome?.(outcome);
+      return outcome.text;
+    });
   };
   return (
     <>
@@ -77,6 +87,37 @@ export function ActionButton(props: {
             Never mind
           </button>
         </div>
+      )}
+    </>
+  );
+}
+
+/** A button that retries failed jobs in bulk. If it skips any because of their ordering keys, a second button offers to include them. */
+export function BulkRetryButton(props: ActionProps): JSX.Element {
+  const skipped = useSignal({ count: 0, filter: props.query });
+  const remember = (outcome: Outcome): void => {
+    // By the time of the second click, a schedule may have a newer run.
+    const filter =
+      props.action === 'run'
+        ? { parentName: props.query.name!, parentId: (outcome as RunOutcome).id }
+        : props.query;
+    skipped.value = { count: outcome.skipped?.orderingKey ?? 0, filter };
+  };
+  const { count, filter } = skipped.value;
+  return (
+    <>
+      <ActionButton {...props} onOutcome={remember} />
+      {count > 0 && (
+        <ActionButton
+          label={`Retry ${countNoun(count, 'job')} with an ordering key`}
+          action="retry-failed"
+          query={{ ...filter, includeOrdered: 'true' }}
+          warning={OUT_OF_ORDER}
+          start={props.start}
+          onOutcome={() => {
+            skipped.value = { count: 0, filter };
+          }}
+        />
       )}
     </>
   );

@@ -7,7 +7,7 @@ import {
   type LockSchedule,
 } from '../../../holdfast/src/operator/lock-schedules.ts';
 import type { RunRow, ScheduleRow } from '../../../holdfast/src/operator/schedule-rows.ts';
-import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
+import { BulkRetryButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatElapsed, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
@@ -223,7 +223,7 @@ function Control({
   };
   return (
     <section class="tools">
-      <ActionButton
+      <BulkRetryButton
         key={isResumable}
         label={isResumable ? 'Resume the last run' : 'Run now'}
         action="run"

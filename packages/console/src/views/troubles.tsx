@@ -8,7 +8,7 @@ import {
   type FindingKind,
   type Remedy,
 } from '../../../holdfast/src/operator/diagnosis/findings.ts';
-import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
+import { ActionButton, BulkRetryButton, IfAllowed, useAction } from '../actions.tsx';
 import { program } from '../api.ts';
 import { linkTo, linkToOrderingKey } from '../navigation.ts';
 import type { Page } from '../route.ts';
@@ -101,12 +101,11 @@ function RemedyControl({ remedy }: { readonly remedy: Remedy }): JSX.Element {
       const { action, ...query } = remedy;
       return (
         <IfAllowed hidesData>
-          <ActionButton
-            label={action === 'retry-failed' ? 'Retry all' : 'Restart this job'}
-            action={action}
-            query={query}
-            start={start}
-          />
+          {action === 'retry-failed' ? (
+            <BulkRetryButton label="Retry all" action={action} query={query} start={start} />
+          ) : (
+            <ActionButton label="Restart this job" action={action} query={query} start={start} />
+          )}
           <output>{outcome}</output>
         </IfAllowed>
       );

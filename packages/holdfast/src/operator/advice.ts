@@ -58,6 +58,11 @@ export function adviseOnEffect(effect: EffectReport): string | undefined {
 }
 
 export function adviseOnJob(job: JobReport): string | undefined {
+  const advice = adviseOnState(job);
+  return mayRunOutOfOrder(job) ? `${advice} ${OUT_OF_ORDER}` : advice;
+}
+
+function adviseOnState(job: JobReport): string | undefined {
   const { state, effect, isStalled, isAtMostOnce, holdsKey } = job;
   if (state === 'in-doubt') {
     const blocked = holdsKey ? ' Until then, it blocks later jobs with the same ordering key.' : '';
@@ -76,12 +81,19 @@ export function adviseOnJob(job: JobReport): string | undefined {
 }
 
 export const OUT_OF_ORDER =
-  'If later jobs with the same ordering key have already run, this one may overwrite their changes.';
+  'Newer jobs with the same ordering key may already have run, and an older job could overwrite their changes.';
 
-/** Whether retrying this job could run it after later jobs with its ordering key. */
-export function mayRunOutOfOrder({ state, orderingKey }: JobReport): boolean {
+/** Whether retrying this job could run it after newer jobs with its ordering key. */
+export function mayRunOutOfOrder({ state, orderingKey }: Pick<JobReport, 'state' | 'orderingKey'>): boolean {
   return orderingKey !== undefined && (state === 'failed' || state === 'cancelled');
 }
+
+/** Reopening an effect retries the job that was cancelled when the effect was abandoned. */
+export function mayReopenOutOfOrder({ actions, job }: EffectReport): boolean {
+  return actions.includes('reopen') && job?.state === 'cancelled' && mayRunOutOfOrder(job);
+}
+
+export const REOPENS_OUT_OF_ORDER: string = `Reopening this effect retries its cancelled job. ${OUT_OF_ORDER}`;
 
 export function isWaitingForKey({ state, orderingKey, holdsKey }: JobReport): boolean {
   return state === 'waiting' && orderingKey !== undefined && !holdsKey;

@@ -5,6 +5,8 @@
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
 import type {
+  BulkRetryOptions,
+  BulkRetryResult,
   DatabaseWaitOptions,
   EffectDetails,
   EffectResolution,
@@ -12,7 +14,6 @@ import type {
   JobFilter,
   JobId,
   JobReport,
-  Jobs,
   RetryOptions,
 } from '../model/jobs.ts';
 import {
@@ -23,12 +24,16 @@ import {
   describeVersion,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
+  mayReopenOutOfOrder,
+  REOPENS_OUT_OF_ORDER,
 } from './advice.ts';
 
 export interface Outcome {
   readonly text: string;
   /** How many jobs a bulk retry or cancellation changed. */
   readonly count?: number;
+  /** How many jobs a bulk retry skipped. */
+  readonly skipped?: BulkRetryResult['skipped'];
 }
 
 export type JobRepair = 'retry' | 'restart' | 'cancel';
@@ -73,7 +78,11 @@ export async function requireEffect(
   throw new HoldfastError('not-found', `Effect "${id}" doesn't exist in this namespace.`);
 }
 
-/** If you pass `seen`, which is the `describeVersion` of the job that the operator saw, a retry or restart only applies to that version. */
+/**
+ * If you pass `seen`, which is the `describeVersion` of the job that the operator saw, a retry or
+ * restart only applies to that version. If it could run the job out of order, it throws `conflict`
+ * unless you pass `includeOrdered`.
+ */
 export async function repairJob(
   database: JobOperations,
   repair: JobRepair,
@@ -82,8 +91,9 @@ export async function repairJob(
     id,
     force,
     seen,
+    includeOrdered,
     ...limits
-  }: JobId & RetryOptions & { readonly seen?: string | undefined },
+  }: JobId & RetryOptions & BulkRetryOptions & { readonly seen?: string | undefined },
 ): Promise<Outcome> {
   if (repair === 'cancel') {
     const job = await database.jobs.get(name, id, limits);
@@ -98,17 +108,22 @@ export async function repairJob(
       'conflict',
       'The job changed after this page loaded it, so nothing was done. Check its current state, and try again.',
     );
+  if (mayRunOutOfOrder(before) && !includeOrdered) throw unconfirmedError(OUT_OF_ORDER);
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
     return { text: 'The job is already running. If it hangs, restart it.' };
   if (before.effect !== undefined)
     return { text: `The job is due, but its effect may stop it again. ${adviseOnJob(before)}` };
-  if (mayRunOutOfOrder(before)) return { text: `The job is due. ${OUT_OF_ORDER}` };
   if (before.orderingKey !== undefined && !before.holdsKey)
     return { text: 'The job is due, and it runs as soon as it gets its ordering key.' };
   if (before.state === 'delayed')
     return { text: 'The job is due now. The rest of its delay was skipped.' };
   return { text: 'The job is due. A worker will resume it from its checkpoint.' };
+}
+
+function unconfirmedError(warning: string): HoldfastError {
+  const text = `Nothing was changed. ${warning} If that's safe, confirm with \`includeOrdered\`.`;
+  return new HoldfastError('conflict', text);
 }
 
 /** What a retry can't undo about a cancellation. */
@@ -122,7 +137,7 @@ function describeCancelCaveat({ state, orderingKey }: JobReport): string {
 export async function repairFailed(
   { jobs }: JobOperations,
   repair: 'retry' | 'cancel',
-  options: JobFilter & DatabaseWaitOptions,
+  { includeOrdered, ...options }: JobFilter & BulkRetryOptions,
 ): Promise<Outcome> {
   if (repair === 'cancel') {
     const count = await jobs.cancelFailed(options);
@@ -131,30 +146,32 @@ export async function repairFailed(
       text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each.`,
     };
   }
-  const { retried: count } = await jobs.retryFailed(options);
-  const rest = await explainLeftOut(jobs, options);
-  return { count, text: `Retrying ${countNoun(count, 'failed or in-doubt job')}.${rest}` };
+  return describeBulkRetry(await jobs.retryFailed({ ...options, includeOrdered }));
 }
 
-/** Says why a bulk retry left a job failed. Returns an empty string if it didn't leave any out. */
-export async function explainLeftOut(
-  jobs: Jobs,
-  options: JobFilter & DatabaseWaitOptions,
-): Promise<string> {
-  const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
-  const { isAtMostOnce, orderingKey } = left ?? {};
-  if (isAtMostOnce)
-    return ' A job with atMostOnce has to be retried separately, with a confirmation.';
-  if (orderingKey === undefined) return '';
-  return " A job stays failed if a later one with its ordering key has already run. Retry it on its own if it's safe to run out of order, or cancel it.";
+export function describeBulkRetry({ retried, skipped }: BulkRetryResult): Outcome {
+  const { orderingKey, atMostOnce } = skipped;
+  const sentences = [
+    `Retrying ${countNoun(retried, 'failed or in-doubt job')}.`,
+    atMostOnce > 0 &&
+      `Skipped ${countNoun(atMostOnce, 'job')} with atMostOnce, which you can only retry one at a time.`,
+    orderingKey > 0 &&
+      `Skipped ${countNoun(orderingKey, 'job')} with an ordering key. ${OUT_OF_ORDER}`,
+  ];
+  return { count: retried, skipped, text: sentences.filter(Boolean).join(' ') };
 }
 
+/** If reopening the effect could run its job out of order, this throws `conflict` unless you pass `includeOrdered`. */
 export async function resolveEffect(
-  { effects }: JobOperations,
+  database: JobOperations,
   resolution: EffectResolution,
-  { id, ...options }: DatabaseWaitOptions & { readonly id: string; readonly version: string },
+  { id, version, includeOrdered, ...limits }: BulkRetryOptions & { readonly id: string; readonly version: string },
 ): Promise<Outcome> {
-  await effects.resolve(id, resolution, options);
+  if (resolution === 'reopen' && !includeOrdered) {
+    const effect = await requireEffect(database, id, limits);
+    if (mayReopenOutOfOrder(effect)) throw unconfirmedError(REOPENS_OUT_OF_ORDER);
+  }
+  await database.effects.resolve(id, resolution, { ...limits, version });
   return { text: DECIDED[typeof resolution === 'string' ? resolution : 'response'] };
 }
 

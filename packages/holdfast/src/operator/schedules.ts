@@ -7,9 +7,9 @@ import { type Transaction, transact } from '../client/primitives/transact.ts';
 import { scheduleKey } from '../client/schedule/record.ts';
 import { errorMessage, HoldfastError } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
-import type { DatabaseWaitOptions } from '../model/jobs.ts';
+import type { DatabaseWaitOptions, TriggerOptions } from '../model/jobs.ts';
 import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
-import { explainLeftOut, type Outcome } from './repairs.ts';
+import { describeBulkRetry, type Outcome } from './repairs.ts';
 import {
   fromDatabaseRun,
   fromDatabaseSchedule,
@@ -30,11 +30,16 @@ export interface ScheduleList {
   readonly gaps: readonly string[];
 }
 
+export interface RunOutcome extends Outcome {
+  readonly id: string;
+  readonly isExtra: boolean;
+}
+
 export interface ScheduleControl {
   /** Returns runs, newest first. */
   history(limit: number): Promise<RunRow[]>;
   /** Makes a run due. Throws `conflict` if that would start an extra run and `extra` is false. */
-  run(extra: boolean): Promise<Outcome & { readonly id: string; readonly isExtra: boolean }>;
+  run(options: Pick<TriggerOptions, 'extra' | 'includeOrdered'>): Promise<RunOutcome>;
   change(action: 'pause' | 'resume' | 'remove'): Promise<void>;
 }
 
@@ -113,18 +118,16 @@ export async function findSchedule(stores: Stores, name: string): Promise<Schedu
   );
 }
 
-function toControl({ schedules, jobs }: JobOperations, name: string): ScheduleControl {
+function toControl({ schedules }: JobOperations, name: string): ScheduleControl {
   return {
     history: async (limit) =>
       (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseRun),
-    async run(extra) {
-      const run = await schedules.trigger(name, { ...LIMITS, extra });
-      if (run.isExtra) return { ...run, text: `The extra run ${run.id} is due now.` };
-      const leftOut = await explainLeftOut(jobs, { ...LIMITS, parent: { name, id: run.id } });
-      const rest = leftOut
-        ? `, but not all of its failed jobs were retried.${leftOut}`
-        : ' and retried any failed jobs, without adding another run.';
-      return { ...run, text: `Resumed the run ${run.id}${rest}` };
+    async run(options) {
+      const { id, isExtra, ...counts } = await schedules.trigger(name, { ...LIMITS, ...options });
+      if (isExtra) return { id, isExtra, text: `The extra run ${id} is due now.` };
+      const retry = describeBulkRetry(counts);
+      const text = `Resumed the run ${id}, without adding another run. ${retry.text}`;
+      return { id, isExtra, ...retry, text };
     },
     change: (action) => schedules[action](name, LIMITS),
   };

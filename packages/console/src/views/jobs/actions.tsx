@@ -7,9 +7,12 @@ import {
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from '../../../../holdfast/src/operator/advice.ts';
-import { ActionButton, IfAllowed, useAction } from '../../actions.tsx';
+import { ActionButton, BulkRetryButton, IfAllowed, useAction } from '../../actions.tsx';
 import { now } from '../../clock.ts';
 import type { Query } from '../../route.ts';
+
+const RUNS_TWICE =
+  'This job uses atMostOnce and has already started, so its side effects may happen twice.';
 
 /** The outcome stays visible after the last failed job is gone, and the buttons with it. */
 export function RepairAll(props: {
@@ -22,7 +25,7 @@ export function RepairAll(props: {
   return (
     <IfAllowed hidesData>
       <div class="tools">
-        <ActionButton label="Retry all failed" action="retry-failed" query={filter} start={start} />
+        <BulkRetryButton key={JSON.stringify(filter)} label="Retry all failed" action="retry-failed" query={filter} start={start} />
         <ActionButton
           label="Cancel all failed"
           action="cancel-failed"
@@ -51,12 +54,8 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
           key={describeVersion(job)}
           label={labelRetry(job)}
           action={state === 'running' ? 'restart-job' : 'retry-job'}
-          query={{ name, id, force: String(repeats), seen: describeVersion(job) }}
-          warning={
-            repeats
-              ? 'This job uses atMostOnce and has already started, so its side effects may happen twice.'
-              : warnBeforeRetry(job)
-          }
+          query={{ name, id, force: String(repeats), includeOrdered: String(mayRunOutOfOrder(job)), seen: describeVersion(job) }}
+          warning={[repeats && RUNS_TWICE, warnBeforeRetry(job)].filter(Boolean).join(' ')}
           start={start}
         />
       )}

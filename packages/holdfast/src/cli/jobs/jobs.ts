@@ -13,6 +13,7 @@ import { type JobRepair, repairFailed, repairJob, requireJob } from '../../opera
 import { Command } from '../command.ts';
 import { oneOf } from '../options.ts';
 import { print, printResult } from '../output.ts';
+import { formatBulkOutcome, INCLUDE_ORDERED_OPTION, warnIfIncluded } from './out-of-order.ts';
 import {
   AFTER_OPTION,
   type Columns,
@@ -127,15 +128,18 @@ addStoreOptions(
     `Queue a job to run now
 
 You can retry a job that failed, was cancelled, or is in doubt. Retrying a waiting or delayed job skips any remaining
-delay.`,
+delay.
+
+A failed or cancelled job has given up its ordering key, so it could overwrite the changes of newer jobs with that key. It's
+only retried if you pass --include-ordered.`,
     'Retry all failed and in-doubt jobs',
-  ).option(...FORCE_OPTION),
+  ).option(...FORCE_OPTION).option(...INCLUDE_ORDERED_OPTION),
 ).handle((values) => repairSelected('retry', values));
 
 addStoreOptions(
   verbForOne('restart', "Abort a hung job's current attempt and start a new one").option(
     ...FORCE_OPTION,
-  ),
+  ).option(...INCLUDE_ORDERED_OPTION),
 ).handle((values) => repairOne('restart', values));
 
 addStoreOptions(
@@ -178,6 +182,7 @@ function verbForMany(name: string, about: string, many: string) {
 interface RepairValues extends StoreValues {
   readonly json: boolean | undefined;
   readonly force?: boolean | undefined;
+  readonly includeOrdered?: boolean | undefined;
 }
 
 interface Selection {
@@ -198,18 +203,22 @@ async function repairSelected(
     );
   if (values.force)
     throw invalidArgument("--force only applies to a single job. Pass the job's name and ID.");
-  return await withDatabase(values, async (database) => {
-    const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: run });
-    printResult(values.json, outcome.text, outcome);
+  const { includeOrdered } = values;
+  const filter = { name, parent: run };
+  warnIfIncluded(includeOrdered);
+  return await withDatabase(values, async (database, stores) => {
+    const outcome = await repairFailed(database, repair, { ...LIMITS, ...filter, includeOrdered });
+    printResult(values.json, formatBulkOutcome(outcome, filter, stores), outcome);
   });
 }
 
 function repairOne(
   repair: JobRepair,
-  { name, id, force, ...values }: RepairValues & JobId,
+  { name, id, force, includeOrdered, ...values }: RepairValues & JobId,
 ): Promise<number> {
+  warnIfIncluded(includeOrdered);
   return withDatabase(values, async (database, stores) => {
-    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, force });
+    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, force, includeOrdered });
     const undo =
       repair === 'cancel' ? [formatCommand(stores, 'jobs retry', { words: [name, id] })] : [];
     printResult(values.json, [outcome.text, ...indent(undo)], outcome);

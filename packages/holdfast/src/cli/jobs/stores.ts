@@ -53,7 +53,9 @@ export async function withStores(
   } catch (cause) {
     const { code, message, outcome } = HoldfastError.from(cause);
     // If a library error ends by naming an option, show the equivalent flag instead.
-    const text = message.replace(/`(force|extra|store|namespace)`\.$/, '--$1.');
+    const text = message
+      .replace(/`(force|extra|store|namespace)`\.$/, '--$1.')
+      .replace(/`includeOrdered`\.$/, '--include-ordered.');
     const read = code === 'not-found' && stores.describe();
     throw new HoldfastError(code, read ? `${text} (${read})` : text, { outcome, cause });
   }

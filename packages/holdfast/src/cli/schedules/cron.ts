@@ -9,6 +9,7 @@ import {
   type ScheduleControl,
 } from '../../operator/schedules.ts';
 import { EXIT } from '../exit-codes.ts';
+import { formatBulkOutcome, INCLUDE_ORDERED_OPTION, warnIfIncluded } from '../jobs/out-of-order.ts';
 import { formatCommand, indent } from '../jobs/print.ts';
 import { addStoreOptions, type CommandStores, LIMITS, withStores } from '../jobs/stores.ts';
 import { table } from '../locks/list-locks.ts';
@@ -75,10 +76,13 @@ verb('run', "Finish a database schedule's last run and retry that run's failed j
     '--extra',
     'Start a new run, which repeats the whole task (ignored if the last run is unfinished)',
   )
+  .option(...INCLUDE_ORDERED_OPTION)
   .handle(
-    printing(async (schedule, { extra = false }) => {
-      const outcome = await schedule.run(extra);
-      return { text: outcome.text, json: outcome };
+    printing(async (schedule, { name, extra, includeOrdered }, stores) => {
+      warnIfIncluded(includeOrdered);
+      const outcome = await schedule.run({ extra, includeOrdered });
+      const parent = { name, id: outcome.id };
+      return { text: formatBulkOutcome(outcome, { parent }, stores), json: outcome };
     }),
   );
 

@@ -79,7 +79,7 @@ export const JOB_ACTIONS: Readonly<Record<JobAction, Route>> = {
     const decision = call.query.get('decision') ?? '';
     const resolution = await parseResolution(decision, () => readResponse(call));
     return await withDatabase(({ database, id, limits }) =>
-      resolveEffect(database, resolution, { ...limits, id, version }),
+      resolveEffect(database, resolution, { ...limits, id, version, ...parseConfirmation(call) }),
     )(call);
   },
 };
@@ -112,6 +112,7 @@ function repairOne(repair: JobRepair): Route {
       ...limits,
       name,
       id,
+      ...parseConfirmation({ query }),
       force: query.get('force') === 'true',
       seen: query.get('seen') ?? undefined,
     }),
@@ -120,8 +121,12 @@ function repairOne(repair: JobRepair): Route {
 
 function repairAll(repair: 'retry' | 'cancel'): Route {
   return withDatabase((call) =>
-    repairFailed(call.database, repair, { ...parseFilter(call), ...call.limits }),
+    repairFailed(call.database, repair, { ...parseFilter(call), ...parseConfirmation(call), ...call.limits }),
   );
+}
+
+function parseConfirmation({ query }: Pick<Call, 'query'>): { readonly includeOrdered: boolean } {
+  return { includeOrdered: query.get('includeOrdered') === 'true' };
 }
 
 function parseFilter({ name, query }: Call): JobFilter {

@@ -125,7 +125,8 @@ export interface Reads extends JobReads {
 /**
  * Each action responds with an `Outcome`. A retry or restart takes `force=true` and `seen`. The
  * bulk actions on failed jobs take either `name`, or `parentName` with `parentId`. `resolve-effect`
- * takes `id`, `decision`, and `version`.
+ * takes `id`, `decision`, and `version`. Any action that could run a job after newer jobs with its
+ * ordering key only does so with `includeOrdered=true`.
  */
 export type JobAction =
   | 'retry-job'

@@ -59,7 +59,8 @@ export const PASSING_KINDS: readonly FindingKind[] = [
 
 /**
  * A next step that's always safe. The console shows it as a link or a button, and the CLI as a
- * shell command.
+ * shell command. `retry-failed` skips the jobs that could run out of order, and then offers to
+ * include them.
  */
 export type Remedy =
   | { readonly action: 'list-jobs'; readonly name: string; readonly state: JobState }
