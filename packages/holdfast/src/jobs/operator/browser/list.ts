@@ -59,23 +59,32 @@ export async function listByTime(
   return { items: await addKeyHolders(tables, items, limits), next };
 }
 
-/** Lists one state after another. A cursor is a state, a dot, and the cursor within that state. */
+/**
+ * Lists one state after another. A cursor is a state, a dot, and the cursor within that state. If a
+ * job changes state between two reads, the page only shows it as it was last seen.
+ */
 async function listAllStates(tables: Tables, options: ListOptions): Promise<ReportPage<JobReport>> {
   const { limit } = parsePage({ limit: options.limit }, []);
   const [first = STATE_ORDER[0], cursor] = options.after?.split('.') ?? [];
   const start = STATE_ORDER.indexOf(first as JobState);
   if (start < 0) throw invalidArgument('after: expected the `next` cursor from the previous page.');
-  const items: JobReport[] = [];
+  const jobs = new Map<string, JobReport>();
+  const toPage = (next: string | undefined) => ({ items: [...jobs.values()], next });
   for (const state of STATE_ORDER.slice(start)) {
     const after = (state === first && cursor) || undefined;
-    const room = limit - items.length;
+    const room = limit - jobs.size;
     // Once the page is full, we only need to know whether there's another job.
     const page = await listState(tables, { ...options, state, after, limit: room || 1 });
-    if (room === 0 && page.items.length > 0) return { items, next: `${state}.` };
-    items.push(...page.items);
-    if (page.next) return { items, next: `${state}.${page.next}` };
+    if (room === 0 && page.items.length > 0) return toPage(`${state}.`);
+    for (const job of page.items) {
+      const key = JSON.stringify([job.name, job.id]);
+      // Deleting the earlier entry moves the job to its new state's part of the list.
+      jobs.delete(key);
+      jobs.set(key, job);
+    }
+    if (page.next) return toPage(`${state}.${page.next}`);
   }
-  return { items, next: undefined };
+  return toPage(undefined);
 }
 
 /** Reads a page from each job type, and keeps the first rows overall. */
