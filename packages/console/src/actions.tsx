@@ -3,10 +3,10 @@ import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
-import type { JobAction } from '../../holdfast/src/operator/console/protocol.ts';
 import { countNoun, OUT_OF_ORDER } from '../../holdfast/src/operator/advice.ts';
-import type { RunOutcome } from '../../holdfast/src/operator/schedules.ts';
+import type { JobAction } from '../../holdfast/src/operator/console/protocol.ts';
 import type { Outcome } from '../../holdfast/src/operator/repairs.ts';
+import type { RunOutcome } from '../../holdfast/src/operator/schedules.ts';
 import { about, act, read } from './api.ts';
 import type { Query } from './route.ts';
 

@@ -3,7 +3,13 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/jobs.ts';
-import { adviseOnEffect, DECISIONS, type Decision, mayReopenOutOfOrder, REOPENS_OUT_OF_ORDER } from '../../../holdfast/src/operator/advice.ts';
+import {
+  adviseOnEffect,
+  DECISIONS,
+  type Decision,
+  mayReopenOutOfOrder,
+  REOPENS_OUT_OF_ORDER,
+} from '../../../holdfast/src/operator/advice.ts';
 import { IfAllowed, repair, useAction } from '../actions.tsx';
 import { read } from '../api.ts';
 import { formatDateTime } from '../clock.ts';
@@ -167,7 +173,9 @@ function FollowUp({
   if (decision === 'reopen' && mayReopenOutOfOrder(effect))
     return (
       <>
-        <p class="follow-up" role="alert">{REOPENS_OUT_OF_ORDER}</p>
+        <p class="follow-up" role="alert">
+          {REOPENS_OUT_OF_ORDER}
+        </p>
         <label class="follow-up">
           <input type="checkbox" required />
           It's safe to run this job out of order

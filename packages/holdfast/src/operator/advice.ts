@@ -84,7 +84,10 @@ export const OUT_OF_ORDER =
   'Newer jobs with the same ordering key may already have run, and an older job could overwrite their changes.';
 
 /** Whether retrying this job could run it after newer jobs with its ordering key. */
-export function mayRunOutOfOrder({ state, orderingKey }: Pick<JobReport, 'state' | 'orderingKey'>): boolean {
+export function mayRunOutOfOrder({
+  state,
+  orderingKey,
+}: Pick<JobReport, 'state' | 'orderingKey'>): boolean {
   return orderingKey !== undefined && (state === 'failed' || state === 'cancelled');
 }
 

@@ -22,9 +22,9 @@ import {
   DECISIONS,
   type Decision,
   describeVersion,
+  mayReopenOutOfOrder,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
-  mayReopenOutOfOrder,
   REOPENS_OUT_OF_ORDER,
 } from './advice.ts';
 
@@ -165,7 +165,12 @@ export function describeBulkRetry({ retried, skipped }: BulkRetryResult): Outcom
 export async function resolveEffect(
   database: JobOperations,
   resolution: EffectResolution,
-  { id, version, includeOrdered, ...limits }: BulkRetryOptions & { readonly id: string; readonly version: string },
+  {
+    id,
+    version,
+    includeOrdered,
+    ...limits
+  }: BulkRetryOptions & { readonly id: string; readonly version: string },
 ): Promise<Outcome> {
   if (resolution === 'reopen' && !includeOrdered) {
     const effect = await requireEffect(database, id, limits);

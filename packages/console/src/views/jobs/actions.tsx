@@ -25,7 +25,13 @@ export function RepairAll(props: {
   return (
     <IfAllowed hidesData>
       <div class="tools">
-        <BulkRetryButton key={JSON.stringify(filter)} label="Retry all failed" action="retry-failed" query={filter} start={start} />
+        <BulkRetryButton
+          key={JSON.stringify(filter)}
+          label="Retry all failed"
+          action="retry-failed"
+          query={filter}
+          start={start}
+        />
         <ActionButton
           label="Cancel all failed"
           action="cancel-failed"
@@ -54,7 +60,13 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
           key={describeVersion(job)}
           label={labelRetry(job)}
           action={state === 'running' ? 'restart-job' : 'retry-job'}
-          query={{ name, id, force: String(repeats), includeOrdered: String(mayRunOutOfOrder(job)), seen: describeVersion(job) }}
+          query={{
+            name,
+            id,
+            force: String(repeats),
+            includeOrdered: String(mayRunOutOfOrder(job)),
+            seen: describeVersion(job),
+          }}
           warning={[repeats && RUNS_TWICE, warnBeforeRetry(job)].filter(Boolean).join(' ')}
           start={start}
         />

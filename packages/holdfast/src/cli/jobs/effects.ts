@@ -3,7 +3,12 @@
 import { text } from 'node:stream/consumers';
 import { invalidArgument } from '../../model/errors.ts';
 import type { EffectDetails, EffectReport } from '../../model/jobs.ts';
-import { adviseOnEffect, DECISIONS, mayReopenOutOfOrder, REOPENS_OUT_OF_ORDER } from '../../operator/advice.ts';
+import {
+  adviseOnEffect,
+  DECISIONS,
+  mayReopenOutOfOrder,
+  REOPENS_OUT_OF_ORDER,
+} from '../../operator/advice.ts';
 import { parseResolution, requireEffect, resolveEffect } from '../../operator/repairs.ts';
 import { Command } from '../command.ts';
 import { print, printMessage, printResult } from '../output.ts';
@@ -107,12 +112,18 @@ addStoreOptions(
     .requiredOption(
       '--version <version>',
       'Fail if the effect has changed since this version. Get the version from "show" before you check with the provider (required)',
-    ).option(...INCLUDE_ORDERED_OPTION),
+    )
+    .option(...INCLUDE_ORDERED_OPTION),
 ).handle(async ({ id, decision, version, includeOrdered, ...values }) => {
   const resolution = await parseResolution(decision, readResponse);
   warnIfIncluded(includeOrdered);
   return await withDatabase(values, async (database, stores) => {
-    const outcome = await resolveEffect(database, resolution, { ...LIMITS, id, version, includeOrdered });
+    const outcome = await resolveEffect(database, resolution, {
+      ...LIMITS,
+      id,
+      version,
+      includeOrdered,
+    });
     printResult(values.json, outcome.text, outcome);
     if (!values.json && (decision === 'abandon' || decision === 'reopen'))
       print(explain(await requireEffect(database, id, LIMITS), stores));
@@ -130,7 +141,11 @@ function explain(effect: EffectReport, stores: CommandStores): string[] {
       flags: ['--version', version, ...(isRisky ? ['--include-ordered'] : [])],
     });
     const hint = action === 'response' ? ' (pass it as JSON on standard input)' : '';
-    return [DECISIONS[action] + hint, isRisky ? `  ${REOPENS_OUT_OF_ORDER}` : undefined, `  ${line}`];
+    return [
+      DECISIONS[action] + hint,
+      isRisky ? `  ${REOPENS_OUT_OF_ORDER}` : undefined,
+      `  ${line}`,
+    ];
   });
   return ['', `${id}: ${state}`, ...indent([adviseOnEffect(effect), ...choices])];
 }

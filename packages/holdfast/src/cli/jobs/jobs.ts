@@ -133,13 +133,15 @@ delay.
 A failed or cancelled job has given up its ordering key, so it could overwrite the changes of newer jobs with that key. It's
 only retried if you pass --include-ordered.`,
     'Retry all failed and in-doubt jobs',
-  ).option(...FORCE_OPTION).option(...INCLUDE_ORDERED_OPTION),
+  )
+    .option(...FORCE_OPTION)
+    .option(...INCLUDE_ORDERED_OPTION),
 ).handle((values) => repairSelected('retry', values));
 
 addStoreOptions(
-  verbForOne('restart', "Abort a hung job's current attempt and start a new one").option(
-    ...FORCE_OPTION,
-  ).option(...INCLUDE_ORDERED_OPTION),
+  verbForOne('restart', "Abort a hung job's current attempt and start a new one")
+    .option(...FORCE_OPTION)
+    .option(...INCLUDE_ORDERED_OPTION),
 ).handle((values) => repairOne('restart', values));
 
 addStoreOptions(
@@ -218,7 +220,13 @@ function repairOne(
 ): Promise<number> {
   warnIfIncluded(includeOrdered);
   return withDatabase(values, async (database, stores) => {
-    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, force, includeOrdered });
+    const outcome = await repairJob(database, repair, {
+      ...LIMITS,
+      name,
+      id,
+      force,
+      includeOrdered,
+    });
     const undo =
       repair === 'cancel' ? [formatCommand(stores, 'jobs retry', { words: [name, id] })] : [];
     printResult(values.json, [outcome.text, ...indent(undo)], outcome);

@@ -13,7 +13,8 @@ export const INCLUDE_ORDERED_OPTION = [
 
 /** Call this before changing anything. */
 export function warnIfIncluded(includeOrdered: boolean | undefined): void {
-  if (includeOrdered) printMessage(`holdfast: Including jobs with an ordering key. ${OUT_OF_ORDER}`);
+  if (includeOrdered)
+    printMessage(`holdfast: Including jobs with an ordering key. ${OUT_OF_ORDER}`);
 }
 
 /** Returns the outcome's text, followed by the command that retries the ordered jobs that were skipped. */
@@ -28,5 +29,9 @@ export function formatBulkOutcome(
     words: name === undefined ? [] : [name],
     flags: ['--failed', ...run, '--include-ordered'],
   });
-  return [text, "If that's safe, you can retry them in their original order:", ...indent([command])];
+  return [
+    text,
+    "If that's safe, you can retry them in their original order:",
+    ...indent([command]),
+  ];
 }

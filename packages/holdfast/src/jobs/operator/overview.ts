@@ -2,7 +2,7 @@
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
 import type { JobSummary, JobsOverview } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
-import { ACTIVE, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
+import { ACTIVE, listPolledTypes, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { count, READ_NAME } from '../store/statements.ts';
 import { type Tables, TEST_PREFIX } from '../store/tables.ts';
 import { sumByState, whereStalled } from './reports.ts';
@@ -28,7 +28,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
     limits,
   );
   const own = groups.filter((group) => group.namespace === namespace);
-  const polled = workers.flatMap(({ names }): string[] => JSON.parse(names));
+  const polled = workers.flatMap(listPolledTypes).map(({ name }) => name);
   const names = [...new Set([...own.map(({ name }) => name), ...polled])].sort();
   const unpolled = names.filter((name) => !polled.includes(name));
   const where = {

@@ -14,7 +14,7 @@ import type {
 } from '../../model/jobs.ts';
 import { isResumable } from '../../model/jobs.ts';
 import type { Limits } from '../host.ts';
-import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
+import { listPolledTypes, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import { findExtraMoment } from '../schedules/rules.ts';
 import { newRun, runsOf } from '../schedules/run-rows.ts';
@@ -147,7 +147,7 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
 async function removeSchedule(tables: Tables, name: string, limits: Limits): Promise<void> {
   const { key } = await readSchedule(tables, name, limits);
   const [workers] = await tables.run([selectLiveWorkers(tables)], limits);
-  if (workers.some(({ names }) => JSON.parse(names).includes(name)))
+  if (workers.flatMap(listPolledTypes).some((type) => type.name === name && type.isSchedule))
     throw new HoldfastError(
       'conflict',
       `A running process still defines "${name}" and would recreate it. Pause the schedule, or remove it from your code first.`,

@@ -8,8 +8,8 @@ import type { Recurrence } from '../../client/schedule/expression.ts';
 import { serverlessScheduleError } from '../../client/serverless.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CronJobOptions, DatabaseSchedule, DatabaseScheduledRun, Job } from '../calls.ts';
-import { selectLiveWorkers } from '../job-rows.ts';
 import { parseDrain, parseLimits } from '../limits.ts';
+import { listPolledTypes, selectLiveWorkers } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
@@ -19,6 +19,7 @@ import type { Queue } from '../worker/queue.ts';
 import type { Worker } from '../worker/worker.ts';
 import { type DatabaseScheduleOptions, parseRules } from './options.ts';
 import { OPEN_MAX } from './rules.ts';
+import { StrandedJobs } from './stranded-jobs.ts';
 import { Timetable } from './timetable.ts';
 
 interface ScheduleArguments {
@@ -32,10 +33,12 @@ export class Scheduler {
   readonly #tables: Tables;
   readonly #timetables = new Set<Timetable>();
   readonly #loop: Loop;
+  readonly #stranded: StrandedJobs;
 
   constructor(worker: Worker) {
     this.#worker = worker;
     this.#tables = worker.services.tables;
+    this.#stranded = new StrandedJobs(this.#tables);
     this.#loop = new Loop(this.#tables, 'read the schedules', () => this.#poll());
   }
 
@@ -80,6 +83,7 @@ export class Scheduler {
     const queue = this.#worker.add(
       {
         ...definition,
+        isSchedule: true,
         ...(timetable.isExclusive && { concurrency: 1 }),
         handler: (_, job) => handler(toRun(job) as never, job),
       },
@@ -132,13 +136,21 @@ export class Scheduler {
     const tables = this.#tables;
     if (this.#timetables.size === 0) return undefined;
     const all = select('schedules', { where: { namespace: tables.namespace } });
-    const [rows, workers] = await tables.send([all, selectLiveWorkers(tables)]);
+    const names = [...this.#timetables].map(({ name }) => name);
+    const [rows, workers, plainJobs] = await tables.send([
+      all,
+      selectLiveWorkers(tables),
+      this.#stranded.countPlainJobs(names),
+    ]);
     const byName = new Map(rows.map((row) => [row.name, row]));
-    const live = workers.map(({ key, names }) => ({ key, names: new Set(JSON.parse(names)) }));
+    const live = workers.flatMap((row) =>
+      listPolledTypes(row).map((type) => ({ ...type, key: row.key })),
+    );
     for (const timetable of this.#timetables) {
-      const definers = live.filter(({ names }) => names.has(timetable.name));
+      const definers = live.filter(({ name, isSchedule }) => name === timetable.name && isSchedule);
       timetable.onPoll(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
     }
+    await this.#stranded.onPoll(plainJobs, live);
     return tables.host.ttlMs;
   }
 }

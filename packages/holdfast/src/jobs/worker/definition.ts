@@ -6,6 +6,7 @@ import type { Job, JobOptions } from '../calls.ts';
 import { encodeValue } from '../values.ts';
 
 export interface Definition {
+  readonly isSchedule?: boolean;
   readonly name: string;
   readonly handler: (payload: never, job: Job<never, unknown>) => unknown;
   /** As JSON, or null if the job doesn't use checkpoints. */

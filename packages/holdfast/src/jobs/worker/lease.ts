@@ -10,7 +10,7 @@ import type { FencedAttempt } from '../effects/request.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import type { Listener } from '../store/contract.ts';
-import type { Rows } from '../store/schema.ts';
+import type { PolledType, Rows } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
 import { put, remove, type Statement, select, update } from '../store/statements.ts';
 import type { SendOptions, Tables } from '../store/tables.ts';
@@ -53,8 +53,8 @@ export class WorkerLease {
    * The job types that this process polls for. `#storedNames` is the list that's currently in its
    * row.
    */
-  #names: readonly string[] = [];
-  #storedNames: readonly string[] = this.#names;
+  #names: readonly PolledType[] = [];
+  #storedNames: readonly PolledType[] = this.#names;
   /** When the last confirmed renewal was sent. */
   #renewedAtMs = -Infinity;
   /** When a renewal was last sent in between two blocking steps. */
@@ -87,7 +87,7 @@ export class WorkerLease {
   }
 
   /** Publishes the job types that this process polls for. */
-  announce(names: readonly string[]): Promise<void> {
+  announce(names: readonly PolledType[]): Promise<void> {
     this.#names = names;
     return this.#loop.runOnce();
   }

@@ -51,7 +51,8 @@ const READS: ReadRoutes<Reads> = {
 
 const ACTIONS: Readonly<Record<Action, Route>> = {
   ...JOB_ACTIONS,
-  run: async (call) => (await requireSchedule(call)).run({ extra: call.query.get('extra') === 'true' }),
+  run: async (call) =>
+    (await requireSchedule(call)).run({ extra: call.query.get('extra') === 'true' }),
   pause: async (call) => (await requireSchedule(call)).change('pause'),
   resume: async (call) => (await requireSchedule(call)).change('resume'),
   break(call) {

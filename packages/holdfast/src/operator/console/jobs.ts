@@ -121,7 +121,11 @@ function repairOne(repair: JobRepair): Route {
 
 function repairAll(repair: 'retry' | 'cancel'): Route {
   return withDatabase((call) =>
-    repairFailed(call.database, repair, { ...parseFilter(call), ...parseConfirmation(call), ...call.limits }),
+    repairFailed(call.database, repair, {
+      ...parseFilter(call),
+      ...parseConfirmation(call),
+      ...call.limits,
+    }),
   );
 }
 
