@@ -260,7 +260,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await visit('schedules/news');
     await page.getByText('jobs: 1 failed').waitFor();
     await click('button', 'Resume the last run');
-    await page.getByText(/not all of its failed jobs were retried.*atMostOnce/).waitFor();
+    await page.getByText(/Skipped 1 job with atMostOnce/).waitFor();
 
     await click('button', 'Pause');
     const unpause = page.getByRole('button', { name: 'Unpause' });
@@ -271,6 +271,67 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     );
     await unpause.dispatchEvent('click', { detail: 2 });
     expect(await isSent).toBe(false);
+  });
+
+  test.each([
+    ['the overview', '', 'Retry all'],
+    ['the list of jobs', 'jobs?name=sync', 'Retry all failed'],
+    ["the schedule's page", 'schedules/nightly', 'Resume the last run'],
+  ])('a bulk retry on %s only includes ordered jobs after a warning', async (_, route, label) => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const sync = holdfast.defineJob('sync', (_, job) => job.attempt > 1 || fail('timeout'), {
+      retries: 0,
+    });
+    const entries = ['a', 'b'].map((id) => ({ id, orderingKey: 'acme' }));
+    await holdfast
+      .schedule('nightly', '0 2 1 * *', (tx) => sync.enqueueMany(entries, { tx }))
+      .triggerAndWait({ extra: true });
+    await expect(sync.enqueueAndWait(undefined, { id: 'b' })).rejects.toThrow();
+    await visit(route);
+    await click('button', label);
+    await page.getByText('Skipped 2 jobs with an ordering key').waitFor();
+    await click('button', 'Retry 2 jobs with an ordering key');
+    await texts('.confirmation').toEqual([expect.stringContaining('may already have run')]);
+    expect((await sync.get('a'))!.state).toBe('failed');
+    await click('button', 'Confirm');
+    await expect
+      .poll(async () => (await sync.get('b'))!.state, { timeout: WAIT_MS })
+      .toBe('completed');
+  });
+
+  test('warns about both risks before retrying an atMostOnce job with an ordering key', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const sync = holdfast.defineJob('sync', (_, job) => job.attempt > 1 || fail('timeout'), {
+      atMostOnce: true,
+    });
+    await expect(
+      sync.enqueueAndWait(undefined, { id: 'a', orderingKey: 'acme' }),
+    ).rejects.toThrow();
+    await visit('jobs/a?name=sync');
+    await click('button', 'Retry now');
+    await texts('.confirmation').toEqual([expect.stringMatching(/twice.*may already have run/)]);
+    await page.getByRole('button', { name: 'Confirm' }).click();
+    await texts('h1 .badge').toEqual(['Completed']);
+  });
+
+  test('warns before reopening an effect whose cancelled job has an ordering key', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const sync = holdfast.defineJob('sync', (_, job) => job.effect('push', () => fail('timeout')));
+    await expect(
+      sync.enqueueAndWait(undefined, { id: 'a', orderingKey: 'acme' }),
+    ).rejects.toThrow();
+    const { version } = (await holdfast.effects.get('push'))!;
+    await holdfast.effects.resolve('push', 'abandon', { version });
+    await visit('jobs/a?name=sync');
+    await texts('h1 .badge').toEqual(['Cancelled']);
+    await page.getByLabel('Reopen it').check();
+    await texts('.decision [role=alert]').toEqual([
+      expect.stringContaining('may already have run'),
+    ]);
+    expect(await page.locator('.decision:invalid').count()).toBe(1);
+    await page.getByLabel('safe to run this job out of order').check();
+    await click('button', 'Resolve');
+    await texts('h1 .badge').toEqual(['In doubt']);
   });
 
   test('runs, pauses, and resumes a schedule in the database', async () => {

@@ -498,6 +498,53 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await expectFindings(holdfast, []);
   });
 
+  test('a retry that could run out of order warns first, and needs --include-ordered', async () => {
+    const { holdfast, run } = await start();
+    const sync = holdfast.defineJob('sync', (_, job) => job.attempt > 1 || fail(), NO_RETRIES);
+    const entries = ['a', 'b', 'c', 'd'].map((id) => ({ id, orderingKey: '7' }));
+    await holdfast
+      .schedule('nightly', RARELY, (tx) => sync.enqueueMany(entries, { tx }))
+      .triggerAndWait({ extra: true });
+    await reach(holdfast, 'sync', { failed: 4 });
+    const skipping =
+      /Retrying 0 .*Skipped 4 jobs with an ordering key. Newer jobs .* already have run/;
+    const [byName, byRun] = [await run('jobs retry sync --failed'), await run('cron run nightly')];
+    for (const { out } of [byName, byRun]) expect(out).toMatch(skipping);
+    expect(JSON.parse((await run('jobs retry sync --failed --json')).out)).toMatchObject({
+      count: 0,
+      skipped: { orderingKey: 4, atMostOnce: 0 },
+    });
+    for (const verb of ['retry', 'restart'])
+      expect(await run(`jobs ${verb} sync a`)).toEqual(
+        failed(EXIT.unavailable, '--include-ordered'),
+      );
+    const actions = holdfast.console({ ...MOUNT, allowActions: true });
+    expect((await ask(actions, 'retry-job&name=sync&id=a', POST)).status).toBe(409);
+    await reach(holdfast, 'sync', { failed: 4 });
+
+    expect((await run('jobs retry sync a --include-ordered')).code).toBe(0);
+    expect((await follow(byRun.out, '--include-ordered')).out).toContain('Retrying 3 ');
+    expect((await follow(byName.out, '--include-ordered')).code).toBe(0);
+    await reach(holdfast, 'sync', {});
+  });
+
+  test('reopening an effect warns first if its cancelled job has an ordering key', async () => {
+    const { holdfast, run } = await start();
+    const sync = holdfast.defineJob('sync', (_, job) => job.effect('push', fail));
+    await sync.enqueue(undefined, { id: 'a', orderingKey: '7' });
+    await reach(holdfast, 'sync', { 'in-doubt': 1 });
+    await follow((await run('effects show push')).out, 'abandon');
+    await poll(async () => (await sync.get('a'))!.state).toBe('cancelled');
+    const { version } = (await holdfast.effects.get('push'))!;
+    expect(await run(`effects resolve push reopen --version=${version}`)).toEqual(
+      failed(EXIT.unavailable, '--include-ordered'),
+    );
+    const { out } = await run('effects show push');
+    expect(out).toMatch(/already have run.*\n.*reopen .*--include-ordered/);
+    await follow(out, 'reopen');
+    await reach(holdfast, 'sync', { 'in-doubt': 1 });
+  });
+
   test('a delayed job shows its due time, and only needs a worker once it is overdue', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     const runAt = new Date(Date.now() + 86_400_000);

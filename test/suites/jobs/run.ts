@@ -20,6 +20,7 @@ import { ORDERING_CASES } from './cases/ordering.ts';
 import { ORDERING_REPAIR_CASES } from './cases/ordering-repairs.ts';
 import { PROGRESS_CASES } from './cases/progress.ts';
 import { PRUNING_CASES } from './cases/pruning.ts';
+import { REDEFINITION_CASES } from './cases/redefinitions.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
@@ -34,6 +35,7 @@ const CASES = [
   REPAIR_CASES,
   ABORT_CASES,
   ORDERING_REPAIR_CASES,
+  REDEFINITION_CASES,
   BULK_RETRY_CASES,
   ORDERING_CASES,
   PRUNING_CASES,

@@ -49,8 +49,19 @@ export async function operate(workload: Workload, workers: readonly Replica[]): 
 }
 
 export async function retryFailed(workload: Workload, jobs: readonly JobReport[]): Promise<void> {
-  for (const job of jobs)
-    if (job.state === 'failed') await retry(workload, job, { hadFailed: true });
+  const failed = jobs.filter(({ state }) => state === 'failed');
+  // The other job type has a payment that must stay in doubt, and a bulk retry would resume it.
+  if (failed.some(({ name }) => name === workload.names.coalescing)) await tryBulkRetry(workload);
+  for (const job of failed) await retry(workload, job, { hadFailed: true });
+}
+
+/** Every job has an ordering key, so a bulk retry has to skip all the failed ones. */
+async function tryBulkRetry({ scene, history, names }: Workload): Promise<void> {
+  const { retried, skipped } = await scene.place.holdfast.jobs.retryFailed({
+    name: names.coalescing,
+  });
+  assert.equal(retried, 0, 'a bulk retry must skip jobs with an ordering key');
+  if (skipped.orderingKey > 0) history.count('bulk retries that skipped jobs');
 }
 
 /** Returns false if the job finished first. */

@@ -35,6 +35,18 @@ async function listAll(
 }
 
 export const BROWSER_CASES: Case[] = cases([], {
+  async 'the console lists a job once if it finishes while the page is being read'(scene) {
+    const { holdfast, own, changeRow } = scene;
+    await addRows(scene, [{ name: JOB, id: 'a', state: 'running' }]);
+    void own.once(/"state":"running"/, (send) =>
+      send().finally(() => changeRow('a', { state: 'completed' })),
+    );
+    const { items } = await holdfast.jobBrowser.list({ name: JOB });
+    assert.deepEqual(
+      items.map(({ id, state }) => [id, state]),
+      [['a', 'completed']],
+    );
+  },
   async 'the console pages through all job types by time, even if times and IDs are equal'(scene) {
     const inOrder = [
       { name: 'c', id: 'z', due_at: 1_000 },

@@ -53,7 +53,8 @@ export class CallQueue {
     const findDeadline = () =>
       untilMs + (isPatient ? Math.max(0, this.#succeededAtMs - enteredAtMs) : 0);
     const { controller, signal, unlink } = linkAbort(given, this.#closed);
-    const expire = () => controller.abort(toTimeoutError(this.#succeededAtMs > enteredAtMs));
+    const expire = () =>
+      controller.abort(toTimeoutError(!isPatient && this.#succeededAtMs > enteredAtMs));
     const cancelTimer = this.#watchDeadline(findDeadline, expire);
     try {
       await this.#slots.enter(cancelledBy(signal), lane);
@@ -80,9 +81,9 @@ export class CallQueue {
   }
 }
 
-function toTimeoutError(hasMoved: boolean): HoldfastError {
-  const [code, why] = hasMoved
+function toTimeoutError(isMoving: boolean): HoldfastError {
+  const [code, why] = isMoving
     ? (['deadline-exceeded', 'Make fewer calls at once, or raise `waitTimeout`.'] as const)
-    : (['unavailable', "The database didn't complete any of them in that time."] as const);
+    : (['unavailable', "The database isn't completing any of them."] as const);
   return new HoldfastError(code, `Timed out waiting behind other calls to the database. ${why}`);
 }
