@@ -507,7 +507,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       .triggerAndWait({ extra: true });
     await reach(holdfast, 'sync', { failed: 4 });
     const skipping =
-      /Retrying 0 .*Skipped 4 jobs with an ordering key. Newer jobs .* already have run/;
+      /Retrying 0 .*Skipped 4 jobs with an ordering key, because newer jobs .* already have run/;
     const [byName, byRun] = [await run('jobs retry sync --failed'), await run('cron run nightly')];
     for (const { out } of [byName, byRun]) expect(out).toMatch(skipping);
     expect(JSON.parse((await run('jobs retry sync --failed --json')).out)).toMatchObject({

@@ -156,7 +156,7 @@ export function describeBulkRetry({ retried, skipped }: BulkRetryResult): Outcom
     atMostOnce > 0 &&
       `Skipped ${countNoun(atMostOnce, 'job')} with atMostOnce, which you can only retry one at a time.`,
     orderingKey > 0 &&
-      `Skipped ${countNoun(orderingKey, 'job')} with an ordering key. ${OUT_OF_ORDER}`,
+      `Skipped ${countNoun(orderingKey, 'job')} with an ordering key, because newer jobs with the same key may already have run.`,
   ];
   return { count: retried, skipped, text: sentences.filter(Boolean).join(' ') };
 }

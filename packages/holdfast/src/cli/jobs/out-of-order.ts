@@ -31,7 +31,7 @@ export function formatBulkOutcome(
   });
   return [
     text,
-    "If that's safe, you can retry them in their original order:",
+    "An older job could overwrite a newer one's changes. If that's safe, retry the skipped jobs with:",
     ...indent([command]),
   ];
 }
