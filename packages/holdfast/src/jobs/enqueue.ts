@@ -123,7 +123,7 @@ function createInserter(tables: Tables, limits: Limits): (statement: Insert) => 
   const { clock } = tables.host;
   const firstSentAtMs = new Map<string, number>();
   return (statement) =>
-    tables.retry(limits, async (left) => {
+    tables.retry({ ...limits, lane: 'insert jobs' }, async (left) => {
       const rows = statement.rows as readonly (JobId & JobIdentity & AnyRow)[];
       const earlierMs = firstSentAtMs.get(rows[0]!.key);
       if (earlierMs !== undefined) await ensureNotGone(tables, { rows, earlierMs }, left);
