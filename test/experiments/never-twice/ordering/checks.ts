@@ -11,6 +11,7 @@ const EVENTS = [
   'running jobs cancelled by ID',
   'running jobs cancelled by key',
   'failed jobs retried',
+  'bulk retries that skipped jobs',
   'cancelled jobs retried',
   'producer commits',
   'producer rollbacks',

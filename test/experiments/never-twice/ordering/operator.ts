@@ -48,20 +48,21 @@ export async function operate(workload: Workload, workers: readonly Replica[]): 
   }
 }
 
+/** Every job has an ordering key, so a bulk retry has to skip all the failed ones. They're then retried one at a time. */
 export async function retryFailed(workload: Workload, jobs: readonly JobReport[]): Promise<void> {
+  const { scene, history, names } = workload;
+  const { holdfast } = scene.place;
   const failed = jobs.filter(({ state }) => state === 'failed');
-  // The other job type has a payment that must stay in doubt, and a bulk retry would resume it.
-  if (failed.some(({ name }) => name === workload.names.coalescing)) await tryBulkRetry(workload);
-  for (const job of failed) await retry(workload, job, { hadFailed: true });
-}
-
-/** Every job has an ordering key, so a bulk retry has to skip all the failed ones. */
-async function tryBulkRetry({ scene, history, names }: Workload): Promise<void> {
-  const { retried, skipped } = await scene.place.holdfast.jobs.retryFailed({
-    name: names.coalescing,
-  });
-  assert.equal(retried, 0, 'a bulk retry must skip jobs with an ordering key');
-  if (skipped.orderingKey > 0) history.count('bulk retries that skipped jobs');
+  if (failed.length === 0 || !history.doubt) return;
+  // A bulk retry would also resume the payment, which has to stay in doubt until it's resolved.
+  const payment = await holdfast.jobs.get(names.plain, history.doubt.ids[0]!);
+  if (payment!.state !== 'completed') return;
+  for (const job of failed) {
+    const { retried, skipped } = await holdfast.jobs.retryFailed({ name: job.name });
+    assert.equal(retried, 0, 'a bulk retry must skip jobs with an ordering key');
+    if (skipped.orderingKey > 0) history.count('bulk retries that skipped jobs');
+    await retry(workload, job, { hadFailed: true });
+  }
 }
 
 /** Returns false if the job finished first. */
