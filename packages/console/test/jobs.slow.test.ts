@@ -314,26 +314,6 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await texts('h1 .badge').toEqual(['Completed']);
   });
 
-  test('warns before reopening an effect whose cancelled job has an ordering key', async () => {
-    const { holdfast, page, visit, click, texts } = await start();
-    const sync = holdfast.defineJob('sync', (_, job) => job.effect('push', () => fail('timeout')));
-    await expect(
-      sync.enqueueAndWait(undefined, { id: 'a', orderingKey: 'acme' }),
-    ).rejects.toThrow();
-    const { version } = (await holdfast.effects.get('push'))!;
-    await holdfast.effects.resolve('push', 'abandon', { version });
-    await visit('jobs/a?name=sync');
-    await texts('h1 .badge').toEqual(['Cancelled']);
-    await page.getByLabel('Reopen it').check();
-    await texts('.decision [role=alert]').toEqual([
-      expect.stringContaining('may already have run'),
-    ]);
-    expect(await page.locator('.decision:invalid').count()).toBe(1);
-    await page.getByLabel('safe to run this job out of order').check();
-    await click('button', 'Resolve');
-    await texts('h1 .badge').toEqual(['In doubt']);
-  });
-
   test('runs, pauses, and resumes a schedule in the database', async () => {
     const { holdfast, page, click } = await start();
     holdfast.schedule('billing', '0 2 1 * *', () => fail('no paper'));

@@ -528,20 +528,17 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await reach(holdfast, 'sync', {});
   });
 
-  test('reopening an effect warns first if its cancelled job has an ordering key', async () => {
+  test('reopening an effect says that its job with an ordering key has to be retried', async () => {
     const { holdfast, run } = await start();
     const sync = holdfast.defineJob('sync', (_, job) => job.effect('push', fail));
     await sync.enqueue(undefined, { id: 'a', orderingKey: '7' });
     await reach(holdfast, 'sync', { 'in-doubt': 1 });
     await follow((await run('effects show push')).out, 'abandon');
     await poll(async () => (await sync.get('a'))!.state).toBe('cancelled');
-    const { version } = (await holdfast.effects.get('push'))!;
-    expect(await run(`effects resolve push reopen --version=${version}`)).toEqual(
-      failed(EXIT.unavailable, '--include-ordered'),
-    );
-    const { out } = await run('effects show push');
-    expect(out).toMatch(/already have run.*\n.*reopen .*--include-ordered/);
-    await follow(out, 'reopen');
+    const { out } = await follow((await run('effects show push')).out, 'reopen');
+    expect(out).toContain('stays cancelled until you retry it');
+    expect((await run('jobs show sync a')).out).toMatch(/then retry this job.*already have run/s);
+    expect((await run('jobs retry sync a --include-ordered')).code).toBe(0);
     await reach(holdfast, 'sync', { 'in-doubt': 1 });
   });
 

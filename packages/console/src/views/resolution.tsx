@@ -3,13 +3,7 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/jobs.ts';
-import {
-  adviseOnEffect,
-  DECISIONS,
-  type Decision,
-  mayReopenOutOfOrder,
-  REOPENS_OUT_OF_ORDER,
-} from '../../../holdfast/src/operator/advice.ts';
+import { adviseOnEffect, DECISIONS, type Decision } from '../../../holdfast/src/operator/advice.ts';
 import { IfAllowed, repair, useAction } from '../actions.tsx';
 import { read } from '../api.ts';
 import { formatDateTime } from '../clock.ts';
@@ -92,10 +86,8 @@ function Deciding({ effect }: EffectProps): JSX.Element {
   const reviewedVersion = useSignal<string | undefined>(undefined);
   const formVersion = reviewedVersion.value ?? firstVersion.current;
   const [outcome, start] = useAction();
-  // The form can't reopen such an effect until its warning has been confirmed.
-  const includeOrdered = String(mayReopenOutOfOrder(effect));
   const decide = (decision: string, response?: string): void =>
-    void start(() => repair('resolve-effect', { id, decision, version, includeOrdered }, response));
+    void start(() => repair('resolve-effect', { id, decision, version }, response));
   const review = async (): Promise<string> => {
     reviewedVersion.value = version;
     return '';
@@ -169,18 +161,6 @@ function FollowUp({
         </span>
         <textarea required rows={3} autocomplete="off" spellcheck={false} />
       </label>
-    );
-  if (decision === 'reopen' && mayReopenOutOfOrder(effect))
-    return (
-      <>
-        <p class="follow-up" role="alert">
-          {REOPENS_OUT_OF_ORDER}
-        </p>
-        <label class="follow-up">
-          <input type="checkbox" required />
-          It's safe to run this job out of order
-        </label>
-      </>
     );
   if (decision !== 'call-again' || !effect.mayStillCall) return null;
   return (

@@ -32,7 +32,7 @@ export type JobList = Iterable<JobEntry<unknown>>;
 type Insert = Extract<Statement, { kind: 'insert' }>;
 type Steps<T> = Generator<Statement, T, unknown>;
 
-const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at', 'check_at'] as const;
+const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at'] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 
 interface Comparison {
@@ -263,14 +263,13 @@ function* compare(
         missing.push(row);
       }
     }
-    if (expired.length > 0) yield* retire(tables, expired, { isNewest });
+    if (expired.length > 0) yield* retire(expired, { isNewest });
   }
   return { missing, duplicates };
 }
 
-/** Frees the IDs of expired jobs. Each job is copied first, because someone may still be waiting for its result. */
+/** Frees the IDs of expired jobs. Each one leaves a retired row behind first. */
 function* retire(
-  tables: Tables,
   expired: readonly Known[],
   { isNewest }: { readonly isNewest: boolean },
 ): Steps<void> {
@@ -278,11 +277,9 @@ function* retire(
     key: expired.map(({ key }) => key),
     // A newer job that has taken one of these IDs in the meantime expires later.
     expires_at: { atMost: Math.max(...expired.map(({ expires_at }) => expires_at!)) },
-    check_at: null,
   };
   const rows = (yield select('jobs', { where, isNewest })) as JobRow[];
-  const recent = rows.filter((row) => !tables.hasExpired(row, tables.now() - GRACE_MS));
-  for (const row of recent) yield insert('jobs', [toRetired(row)]);
+  for (const row of rows) yield insert('jobs', [toRetired(row)]);
   yield remove('jobs', { where });
 }
 

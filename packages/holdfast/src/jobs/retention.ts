@@ -4,13 +4,20 @@
  * call that finds its row missing anyway can't tell what happened, so it never starts over.
  */
 import { HoldfastError } from '../model/errors.ts';
+import { FLAG } from './job-rows.ts';
 import { type JobRow, toKey } from './store/schema.ts';
 import type { NewRow } from './store/statements.ts';
 
 /** How long an expired row stays in the database before it's pruned. */
 export const GRACE_MS = 60_000;
-/** Applications can't use this namespace, so no list or count includes its rows. */
-const RETIRED_NAMESPACE = '.holdfast/retired';
+/** The columns that tell a waiting caller how its job ended. */
+export const OUTCOME = [
+  'state',
+  'result',
+  'error',
+  'coalesced_into',
+  'coalesced_enqueue_id',
+] as const;
 
 /** Identifies one job. The row's key isn't enough, because a later job can have the same ID. */
 export type JobIdentity = Pick<JobRow, 'key' | 'enqueue_id'>;
@@ -20,15 +27,19 @@ export function toRetiredKey({ key, enqueue_id }: JobIdentity): string {
   return toKey(key, enqueue_id ?? '');
 }
 
-/** Copies an expired job whose ID is about to be reused, so that its waiters can still get its result. */
+/**
+ * Returns the row that stands in for an expired job whose ID is about to be reused. Its `result` holds the job's `OUTCOME` columns
+ * as JSON, for any callers that are still waiting. It's also flagged, in case the job hadn't passed its ordering key on yet.
+ */
 export function toRetired(row: JobRow): NewRow<JobRow> {
+  const { namespace, name, id, due_at, updated_at, retention_ms, expires_at, ordering_hash } = row;
   return {
-    ...row,
+    ...{ namespace, name, id, due_at, updated_at, retention_ms, expires_at, ordering_hash },
+    ...{ commits: 0, attempts: 0, failures: 0, crashes: 0 },
+    ...(ordering_hash !== null && FLAG),
     key: toRetiredKey(row),
-    namespace: RETIRED_NAMESPACE,
-    parent: null,
-    ordering_hash: null,
-    ticket: null,
+    state: 'retired',
+    result: JSON.stringify(row, [...OUTCOME]),
   };
 }
 

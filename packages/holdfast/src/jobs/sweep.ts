@@ -87,7 +87,7 @@ export class Sweeper {
   async #sweepEffects(cutoffMs: number): Promise<number> {
     const tables = this.#tables;
     const expires_at = { atMost: cutoffMs };
-    const columns = ['key', 'namespace', 'job_name', 'job_id'] as const;
+    const columns = ['key', 'namespace', 'job_name', 'job_id', 'job_enqueue_id'] as const;
     const [effects] = await tables.send([
       select('effects', { columns, where: { expires_at }, limit: BATCH_ROWS }),
     ]);

@@ -252,7 +252,7 @@ export interface EffectReport {
   readonly holder: string;
   /** The error's name and code. The message is left out because it may contain secrets. */
   readonly error: string | undefined;
-  readonly job: Pick<JobReport, 'name' | 'id' | 'state' | 'orderingKey'> | undefined;
+  readonly job: (JobId & { readonly state: JobState }) | undefined;
   readonly firstCalledAtMs: number;
   readonly updatedAtMs: number;
 }

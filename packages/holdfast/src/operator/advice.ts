@@ -70,8 +70,8 @@ function adviseOnState(job: JobReport): string | undefined {
   }
   if (state === 'cancelled')
     return effect === undefined
-      ? "To undo the cancellation, retry the job. It's then due immediately, even if it was delayed."
-      : `The effect "${effect}" was abandoned. To continue, reopen it.`;
+      ? "To undo the cancellation, retry the job before its retention runs out. It's then due immediately, even if it was delayed."
+      : `The effect "${effect}" was abandoned. To continue, reopen it${job.orderingKey === undefined ? '' : " if it isn't open, and then retry this job"}.`;
   if (state === 'failed' && isAtMostOnce)
     return "This job uses atMostOnce. Find out what it already did, and only retry it if that's safe to do twice. Otherwise, cancel it.";
   if (state === 'failed') return ADVICE['failed-job'];
@@ -90,13 +90,6 @@ export function mayRunOutOfOrder({
 }: Pick<JobReport, 'state' | 'orderingKey'>): boolean {
   return orderingKey !== undefined && (state === 'failed' || state === 'cancelled');
 }
-
-/** Reopening an effect retries the job that was cancelled when the effect was abandoned. */
-export function mayReopenOutOfOrder({ actions, job }: EffectReport): boolean {
-  return actions.includes('reopen') && job?.state === 'cancelled' && mayRunOutOfOrder(job);
-}
-
-export const REOPENS_OUT_OF_ORDER: string = `Reopening this effect retries its cancelled job. ${OUT_OF_ORDER}`;
 
 export function isWaitingForKey({ state, orderingKey, holdsKey }: JobReport): boolean {
   return state === 'waiting' && orderingKey !== undefined && !holdsKey;

@@ -22,10 +22,8 @@ import {
   DECISIONS,
   type Decision,
   describeVersion,
-  mayReopenOutOfOrder,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
-  REOPENS_OUT_OF_ORDER,
 } from './advice.ts';
 
 export interface Outcome {
@@ -45,7 +43,8 @@ const DECIDED: Readonly<Record<Decision, string>> = {
   'call-again': `Another call is allowed. ${RESUMES}`,
   abandon:
     'The effect is abandoned, and any job that was waiting for it is cancelled. To undo that, reopen the effect.',
-  reopen: 'The effect is open again. If it has no response, it needs another decision.',
+  reopen:
+    'The effect is open again. If it has no response, it needs another decision. If its job has an ordering key, that job stays cancelled until you retry it.',
   acknowledge: 'The late response is acknowledged, and it stays on record with the effect.',
 };
 
@@ -99,7 +98,7 @@ export async function repairJob(
     const job = await database.jobs.get(name, id, limits);
     await database.jobs.cancel(name, id, limits);
     const text =
-      'The job is cancelled. Anything it already committed or called stays in place. To undo the cancellation, retry the job.';
+      'The job is cancelled. Anything it already committed or called stays in place. To undo the cancellation, retry the job before its retention runs out.';
     return { text: text + (job ? describeCancelCaveat(job) : '') };
   }
   const before = await requireJob(database, { name, id }, limits);
@@ -108,7 +107,11 @@ export async function repairJob(
       'conflict',
       'The job changed after this page loaded it, so nothing was done. Check its current state, and try again.',
     );
-  if (mayRunOutOfOrder(before) && !includeOrdered) throw unconfirmedError(OUT_OF_ORDER);
+  if (mayRunOutOfOrder(before) && !includeOrdered)
+    throw new HoldfastError(
+      'conflict',
+      `Nothing was changed. ${OUT_OF_ORDER} If that's safe, confirm with \`includeOrdered\`.`,
+    );
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
     return { text: 'The job is already running. If it hangs, restart it.' };
@@ -119,11 +122,6 @@ export async function repairJob(
   if (before.state === 'delayed')
     return { text: 'The job is due now. The rest of its delay was skipped.' };
   return { text: 'The job is due. A worker will resume it from its checkpoint.' };
-}
-
-function unconfirmedError(warning: string): HoldfastError {
-  const text = `Nothing was changed. ${warning} If that's safe, confirm with \`includeOrdered\`.`;
-  return new HoldfastError('conflict', text);
 }
 
 /** What a retry can't undo about a cancellation. */
@@ -143,7 +141,7 @@ export async function repairFailed(
     const count = await jobs.cancelFailed(options);
     return {
       count,
-      text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each.`,
+      text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each before its retention runs out.`,
     };
   }
   return describeBulkRetry(await jobs.retryFailed({ ...options, includeOrdered }));
@@ -161,21 +159,15 @@ export function describeBulkRetry({ retried, skipped }: BulkRetryResult): Outcom
   return { count: retried, skipped, text: sentences.filter(Boolean).join(' ') };
 }
 
-/** If reopening the effect could run its job out of order, this throws `conflict` unless you pass `includeOrdered`. */
 export async function resolveEffect(
   database: JobOperations,
   resolution: EffectResolution,
   {
     id,
     version,
-    includeOrdered,
     ...limits
-  }: BulkRetryOptions & { readonly id: string; readonly version: string },
+  }: DatabaseWaitOptions & { readonly id: string; readonly version: string },
 ): Promise<Outcome> {
-  if (resolution === 'reopen' && !includeOrdered) {
-    const effect = await requireEffect(database, id, limits);
-    if (mayReopenOutOfOrder(effect)) throw unconfirmedError(REOPENS_OUT_OF_ORDER);
-  }
   await database.effects.resolve(id, resolution, { ...limits, version });
   return { text: DECIDED[typeof resolution === 'string' ? resolution : 'response'] };
 }

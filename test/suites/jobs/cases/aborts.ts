@@ -82,6 +82,40 @@ export const ABORT_CASES: Case[] = cases([], {
       await scene.untilJob(`after ${id}`, 'completed');
     }
   },
+  async "after a cancel, the next job with the key waits for the old job's external call"(scene) {
+    const worker = await scene.open(SLOW_RENEWALS);
+    const [call, returned] = [new Stop(), new Stop()];
+    const jobs = worker.holdfast.defineJob(JOB, async (_, job) => {
+      if (job.id === 'b') return;
+      await job.effect('push', call.wait, { timeout: '1h' }).finally(() => void returned.wait());
+    });
+    await jobs.enqueue(undefined, { id: 'a', ...KEY });
+    await call.reached;
+    await jobs.cancel(KEY);
+    await returned.reached;
+    await jobs.enqueue(undefined, { id: 'b', ...KEY });
+    assert.equal(await isBlocked(worker, 'b'), true);
+    const { deadline_at } = (await worker.tables.read('effects', worker.tables.keyOf('push'), {}))!;
+    assert.equal((await readRow(worker, 'a')).check_at, deadline_at);
+    call.release();
+    await scene.untilJob('b', 'completed');
+  },
+  async "aborting enqueueAndWait while it stores a job with atMostOnce doesn't fail the job"(
+    scene,
+  ) {
+    const { holdfast, own } = scene;
+    const abort = new AbortController();
+    const jobs = holdfast.defineJob(JOB, () => 'ran', { atMostOnce: true });
+    // The caller gives up after the database has stored the job, and before it has said so.
+    void own.once(/"kind":"insert","table":"jobs"/, async (send) => {
+      await send();
+      abort.abort();
+      return await send();
+    });
+    const waiting = jobs.enqueueAndWait(undefined, { id: 'a', signal: abort.signal });
+    await fails(waiting, 'cancelled', 'unknown');
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'ran');
+  },
   async 'a cancelled handler that never returns only blocks its key until the lease runs out'(
     scene,
   ) {

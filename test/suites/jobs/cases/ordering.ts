@@ -24,7 +24,6 @@ import { type Case, cases, fail, JOB, range, Stop, TAKE, until } from '../scene.
 
 const OTHER_KEY = { orderingKey: 'account/2' } as const;
 const LATER = { ...KEY, delay: '1h' } as const;
-const SWEEP = /"kind":"delete","table":"jobs"/;
 const POLL = /"columns":\["name","state","check_at"\]/;
 const CANCEL = /"set":\{"state":"cancelled"/;
 
@@ -276,7 +275,7 @@ const HOLDER_CASES = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['holder', ...'cba', 'holder', ...'cba', 'last']);
   },
-  async 'a job whose abandoned effect is reopened waits for the current holder'({
+  async 'a job whose abandoned effect is reopened only runs again if you retry it'({
     holdfast,
     own,
     decide,
@@ -292,6 +291,8 @@ const HOLDER_CASES = cases([], {
     await stop.reached;
     await decide('charge', 'reopen');
     await decide('charge', { response: 'paid' });
+    assert.equal((await jobs.get('a'))!.state, 'cancelled');
+    await holdfast.jobs.retry(JOB, 'a');
     assert.ok(await isBlocked(own, 'a'));
     stop.release();
     await jobs.enqueueAndWait(undefined, { id: 'c' });
@@ -438,7 +439,8 @@ const PROGRESS_CASES = cases([], {
   },
   async "with retention: 0, a finished job isn't pruned until it has passed its key on"({
     open,
-    untilJob,
+    backdate,
+    sweep,
   }) {
     const worker = await open({ retention: 0 });
     const ran: string[] = [];
@@ -450,15 +452,11 @@ const PROGRESS_CASES = cases([], {
     const allowClaims = worker.refuse(CLAIM);
     stop.release();
     await until('the job to end', async () => (await readRow(worker, 'a'))?.state !== 'running');
-    await worker.once(SWEEP, (send) => send());
-    // A claim that was already in flight may have passed the key on.
-    if (!(await readRow(worker, 'b'))?.has_key && ran.length === 1) {
-      await untilJob('a', 'completed');
-      assert.equal((await jobs.enqueue(undefined, { id: 'a' })).created, false);
-    }
+    await backdate('jobs', 'a');
+    await sweep(worker);
     allowClaims();
     await until('the next job', () => ran.length === 2);
-    await until('the job to be pruned', async () => (await jobs.get('a')) === undefined);
+    await until('the job to be pruned', async () => !(await readRow(worker, 'a')));
     assert.deepEqual(ran, [...'ab']);
   },
 });

@@ -8,7 +8,7 @@ import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { newJob } from '../../../../packages/holdfast/src/jobs/job-rows.ts';
 import { insert, select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { holdNext, KEY, keyed, readRow } from '../keys.ts';
+import { HOUR_MS, holdNext, KEY, keyed, readRow } from '../keys.ts';
 import type { Replica } from '../replica.ts';
 import { type Case, COMMIT, cases, fail, JOB, RESPONSE, range, Stop, until } from '../scene.ts';
 
@@ -54,6 +54,33 @@ const JOB_CASES = cases([], {
     await read.resume();
     assert.equal(await result, 'report for Ann');
     assert.equal((await worker.holdfast.jobs.list()).items.length, 1);
+  },
+  async 'with no retention, a job with an ordering key frees its ID as soon as it ends'({ open }) {
+    let runs = 0;
+    const replica = await open(BRIEF);
+    const jobs = replica.holdfast.defineJob(JOB, () => ++runs);
+    for (const expected of [1, 2, 3, 4])
+      assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a', ...KEY }), expected);
+    await jobs.enqueue(undefined, { id: 'timer', ...KEY, delay: '1h' });
+    await jobs.cancel(KEY);
+    assert.equal((await jobs.enqueue(undefined, { id: 'timer', ...KEY })).created, true);
+  },
+  async "reusing the ID of a job that hasn't passed its key on doesn't strand the next job"(scene) {
+    const { holdfast, own, changeRow, untilJob } = scene;
+    const web = await scene.open();
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+    await changeRow('b', { check_at: null });
+    await changeRow('a', { state: 'completed', has_key: true, expires_at: Date.now() - 1_000 });
+    // No dispatcher gets to this job's flag before the job is deleted.
+    await changeRow('a', { check_at: Date.now() + HOUR_MS });
+    const deletion = holdNext(web, /"kind":"delete","table":"jobs"/);
+    const enqueuing = web.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    await deletion.reached;
+    const check = own.once(/"kind":"union".*"has_key":true/, (send) => send());
+    holdfast.defineJob(JOB, nothing);
+    await check;
+    await Promise.all([deletion.resume(), enqueuing]);
+    await untilJob('b', 'completed');
   },
   async "a coalesced job doesn't return the result of a later job with the absorbing job's ID"(
     scene,
@@ -145,6 +172,17 @@ const EFFECT_CASES = cases([], {
     const jobs = replica.holdfast.defineJob(JOB, (_, job) => job.effect(job.id, () => ++calls));
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 1);
     await untilExpired(replica, 'a');
+    assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 2);
+  },
+  async "a sweep doesn't keep an expired effect for a newer job with its job's ID"(scene) {
+    let calls = 0;
+    const handler = (_: undefined, job: Job<unknown>) => job.effect('a', () => ++calls);
+    const jobs = scene.holdfast.defineJob(JOB, handler, { worker: false });
+    await jobs.enqueueAndWait(undefined, { id: 'a' });
+    await scene.backdate('jobs', 'a');
+    await jobs.enqueue(undefined, { id: 'a' });
+    await scene.backdate('effects', 'a');
+    await scene.sweep();
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 2);
   },
   async "a job's effect outlives its retention for as long as the job can be retried"(scene) {

@@ -1,8 +1,9 @@
 /** Tests releases that turn a job type into a schedule, or a schedule into a job type. */
 import assert from 'node:assert/strict';
+import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { keyed, readRow, untilDispatched } from '../keys.ts';
-import { type Case, cases, JOB, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 const YEARLY = { cron: '0 0 1 1 *' };
 /** A schedule polls once per TTL, so the default would only make these cases longer. */
@@ -50,6 +51,26 @@ export const REDEFINITION_CASES: Case[] = cases([], {
     for (let polls = 0; polls < 3; polls++) await release.once(POLL, (send) => send());
     stop.release();
     await untilJob('b', 'completed');
+  },
+  async "while cron is being added, the old workers don't take the scheduled runs"(scene) {
+    const { holdfast } = scene;
+    await (await scene.open()).holdfast.defineJob(JOB, nothing, YEARLY).stop();
+    const { id } = await holdfast.schedules.trigger(JOB, { extra: true });
+    const jobs = holdfast.defineJob(JOB, nothing);
+    await jobs.enqueue(undefined, { id: 'a' });
+    await scene.untilJob('a', 'completed');
+    assert.equal((await jobs.get(id))!.attempts, 0);
+  },
+  async "adding cron doesn't free the key of a job whose call went unanswered"(scene) {
+    const { holdfast, untilJob } = scene;
+    const charge = (_: undefined, job: Job<unknown>) =>
+      job.effect('charge', fail, { idempotentFor: '23h' });
+    const jobs = holdfast.defineJob(JOB, charge, { backoff: '1h' });
+    await jobs.enqueueMany(keyed('a'));
+    await until('the first attempt to fail', async () => (await jobs.get('a'))!.error);
+    await jobs.stop();
+    (await scene.open(SHORT_TTL)).holdfast.defineJob(JOB, nothing, YEARLY);
+    assert.equal((await untilJob('a', 'in-doubt')).holdsKey, true);
   },
   async 'after cron is removed, the schedule can be deleted while the job type keeps running'({
     holdfast,

@@ -3,16 +3,10 @@
 import { text } from 'node:stream/consumers';
 import { invalidArgument } from '../../model/errors.ts';
 import type { EffectDetails, EffectReport } from '../../model/jobs.ts';
-import {
-  adviseOnEffect,
-  DECISIONS,
-  mayReopenOutOfOrder,
-  REOPENS_OUT_OF_ORDER,
-} from '../../operator/advice.ts';
+import { adviseOnEffect, DECISIONS } from '../../operator/advice.ts';
 import { parseResolution, requireEffect, resolveEffect } from '../../operator/repairs.ts';
 import { Command } from '../command.ts';
 import { print, printMessage, printResult } from '../output.ts';
-import { INCLUDE_ORDERED_OPTION, warnIfIncluded } from './out-of-order.ts';
 import {
   AFTER_OPTION,
   type Columns,
@@ -112,18 +106,11 @@ addStoreOptions(
     .requiredOption(
       '--version <version>',
       'Fail if the effect has changed since this version. Get the version from "show" before you check with the provider (required)',
-    )
-    .option(...INCLUDE_ORDERED_OPTION),
-).handle(async ({ id, decision, version, includeOrdered, ...values }) => {
+    ),
+).handle(async ({ id, decision, version, ...values }) => {
   const resolution = await parseResolution(decision, readResponse);
-  warnIfIncluded(includeOrdered);
   return await withDatabase(values, async (database, stores) => {
-    const outcome = await resolveEffect(database, resolution, {
-      ...LIMITS,
-      id,
-      version,
-      includeOrdered,
-    });
+    const outcome = await resolveEffect(database, resolution, { ...LIMITS, id, version });
     printResult(values.json, outcome.text, outcome);
     if (!values.json && (decision === 'abandon' || decision === 'reopen'))
       print(explain(await requireEffect(database, id, LIMITS), stores));
@@ -135,17 +122,12 @@ function explain(effect: EffectReport, stores: CommandStores): string[] {
   const { id, state, version, actions } = effect;
   if (actions.length === 0) return [];
   const choices = actions.flatMap((action) => {
-    const isRisky = action === 'reopen' && mayReopenOutOfOrder(effect);
     const line = formatCommand(stores, 'effects resolve', {
       words: [id, action],
-      flags: ['--version', version, ...(isRisky ? ['--include-ordered'] : [])],
+      flags: ['--version', version],
     });
     const hint = action === 'response' ? ' (pass it as JSON on standard input)' : '';
-    return [
-      DECISIONS[action] + hint,
-      isRisky ? `  ${REOPENS_OUT_OF_ORDER}` : undefined,
-      `  ${line}`,
-    ];
+    return [DECISIONS[action] + hint, `  ${line}`];
   });
   return ['', `${id}: ${state}`, ...indent([adviseOnEffect(effect), ...choices])];
 }

@@ -36,7 +36,7 @@ const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonl
 /** The only statement that `take_jobs` can run. The column names are sorted. */
 const TAKE = {
   table: 'jobs',
-  where: ['due_at', 'name', 'namespace', 'state'],
+  where: ['due_at', 'name', 'namespace', 'scheduled_at', 'state'],
   orderBy: ['due_at', 'id'],
   set: ['at_most_once', 'attempt_id', 'holder', 'started_at', 'state', 'updated_at', 'worker'],
   setIfNull: ['stalls_at'],

@@ -84,6 +84,7 @@ export class Caller {
         return await this.#awaitSave(this.#withdraw(intent));
       this.calls++;
       const { outcome, isInTime } = this.#start(this.#request.call, row, leftMs);
+      this.#request.attempt?.noteCall(isInTime);
       const saving = outcome.then((known) => this.#saveOutcome(intent, known));
       saving.catch(() => {});
       if (await shutdown.calls.run(() => isInTime)) return await this.#awaitSave(saving);
@@ -140,10 +141,12 @@ export class Caller {
 
   async #inTurn<T>(intend: () => Promise<T>): Promise<T> {
     const { clock } = this.#tables.host;
-    const { options, limits } = this.#request;
+    const { options, limits, attempt } = this.#request;
     const queue = this.#services.intents[options.store ? 'withStore' : 'others'];
     const untilMs = clock.now() + (limits.waitMs ?? WAIT_MS);
-    await queue.enter({ untilMs, isPatient: limits.waitMs === undefined });
+    // A burst of calls from the application mustn't hold up the running jobs.
+    const lane = attempt ? 'jobs' : 'calls';
+    await queue.enter({ lane, untilMs, isPatient: limits.waitMs === undefined });
     let hasSucceeded = false;
     try {
       const result = await intend();

@@ -33,6 +33,8 @@ export interface FencedAttempt extends Pick<Host, 'commit'> {
   selectState(): Statement<Pick<JobRow, 'state'>[]>;
   /** Aborts the attempt unless that query found the job `running`, or if the worker's lease has expired. */
   confirm(state: JobRow['state'] | undefined): void;
+  /** Registers an external call, which continues even if the attempt is aborted. The promise must not reject. */
+  noteCall(call: Promise<unknown>): void;
 }
 
 export interface EffectRequest {

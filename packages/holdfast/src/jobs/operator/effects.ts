@@ -116,12 +116,7 @@ export function reportEffect(
     calls,
     holder,
     error: row.error ?? undefined,
-    job: job && {
-      name: job.name,
-      id: job.id,
-      state: reportState(job.state),
-      orderingKey: job.ordering_key ?? undefined,
-    },
+    job: job && { name: job.name, id: job.id, state: reportState(job.state) },
     firstCalledAtMs: row.first_called_at,
     updatedAtMs: row.updated_at,
   };

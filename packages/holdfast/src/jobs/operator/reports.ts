@@ -42,8 +42,9 @@ export const ALL_STATES: readonly JobRow['state'][] = [
   'skipped',
 ];
 
+/** No report reads a `retired` row, because that state isn't in `ALL_STATES`. */
 export function reportState(state: JobRow['state']): JobState {
-  return state === 'suspect' || state === 'queued' ? 'waiting' : state;
+  return state === 'suspect' || state === 'queued' ? 'waiting' : (state as JobState);
 }
 
 /** Selects the stalled jobs in an active state. A job that's already due is only waiting for a free worker, so it doesn't count. */

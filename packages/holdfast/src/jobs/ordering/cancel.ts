@@ -5,7 +5,7 @@ import { changeJob, FLAG, holdsKey, type JobChange, toCancelled } from '../job-r
 import type { JobRow } from '../store/schema.ts';
 import { type Change, NEXT_TICKET, union, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
-import { hasDoubt } from './doubts.ts';
+import { findOpenCalls, hasDoubt } from './doubts.ts';
 import { firstInLine, whereHolder } from './lookups.ts';
 
 export const QUEUED_COLUMNS = ['key', 'attempts', 'retention_ms', 'updated_at'] as const;
@@ -25,20 +25,22 @@ type FrontJob = Pick<JobRow, (typeof COLUMNS)[number]>;
 type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
 
 /**
- * Returns the change that cancels a job. A running job's handler doesn't stop right away, so its flag only becomes due when its
- * worker's lease would expire. By then, the worker has aborted the handler. It releases the key sooner if the handler returns.
+ * Returns the change that cancels a job. A running job doesn't stop right away, so its flag only becomes due when its worker's
+ * lease would expire and its external calls have timed out. The worker releases the key sooner if the job has stopped.
  */
 export async function prepareCancel(
   tables: Tables,
-  row: Pick<JobRow, 'state' | 'worker' | 'ordering_hash' | 'retention_ms'>,
+  row: Pick<JobRow, 'name' | 'id' | 'state' | 'worker' | 'ordering_hash' | 'retention_ms'>,
   limits: Limits,
 ): Promise<JobChange> {
   if (row.state !== 'running' || row.ordering_hash === null) return toCancelled(tables, row);
   const lease = await tables.read('workers', row.worker!, limits);
-  return { ...toCancelled(tables, row), ...(lease && { check_at: lease.expires_at }) };
+  const calls = (await findOpenCalls(tables, row, limits)).filter(({ error }) => error === null);
+  const check_at = Math.max(lease?.expires_at ?? 0, ...calls.map((call) => call.deadline_at));
+  return { ...toCancelled(tables, row), check_at };
 }
 
-/** Returns whether the job was cancelled during this attempt. Only call this after the attempt's handler has returned. */
+/** Returns whether the job was cancelled during this attempt. Only call this after the attempt's handler and its external calls have finished. */
 export async function releaseKeyIfCancelled(
   tables: Tables,
   { key, attempt_id }: Pick<JobRow, 'key' | 'attempt_id'>,

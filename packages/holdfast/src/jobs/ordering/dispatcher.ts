@@ -3,6 +3,7 @@
  * of them may stop or freeze between two statements. ADR 239 explains why no key gets stuck.
  */
 import { randomId } from '../../base/node/system.ts';
+import { holdsKey } from '../job-rows.ts';
 import { isTemporary } from '../limits.ts';
 import { Loop } from '../loop.ts';
 import type { Shutdown } from '../shutdown.ts';
@@ -22,6 +23,15 @@ interface Consumer {
   readonly isWanted: boolean;
   /** Called when this many jobs may have become ready to be taken. */
   offer(backlog: 'waiting', count: number): void;
+}
+
+interface Front {
+  readonly next: readonly JobInLine[];
+  /**
+   * The keys that a finished job still has. We can't count on that job's own flag to pass them on,
+   * because the job is deleted if its ID gets reused.
+   */
+  readonly notFreed: readonly string[];
 }
 
 type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
@@ -132,23 +142,28 @@ export class Dispatcher {
     return rows;
   }
 
-  /** Gives each free key to its first job. Returns the keys for which that may not have worked. */
+  /** Gives each free key to its first job. Returns the keys for which that may not have worked, or isn't possible yet. */
   async #settle(hashes: readonly string[]): Promise<readonly string[]> {
-    let unsettled = hashes;
+    const unsettled: string[] = [];
+    let left = hashes;
     for (let tries = 0; tries < GRANT_TRIES_MAX; tries++) {
-      const next = await this.#findNext(unsettled, this.#tables.calendarNow());
-      if (next === 'behind') await this.#loops.delayed.runOnce();
-      else if (await this.#grant(next)) return [];
-      else unsettled = next.map((job) => job.ordering_hash!);
+      const found = await this.#findNext(left, this.#tables.calendarNow());
+      if (found === 'behind') {
+        await this.#loops.delayed.runOnce();
+        continue;
+      }
+      unsettled.push(...found.notFreed);
+      if (await this.#grant(found.next)) return unsettled;
+      left = found.next.map((job) => job.ordering_hash!);
     }
-    return unsettled;
+    return [...unsettled, ...left];
   }
 
   /**
    * Returns the first queued job of each free key, unless an earlier delayed job is due. That job gets flagged when it's
    * released. If too many jobs are due to tell, the result is `behind`.
    */
-  async #findNext(hashes: readonly string[], nowMs: number): Promise<JobInLine[] | 'behind'> {
+  async #findNext(hashes: readonly string[], nowMs: number): Promise<Front | 'behind'> {
     const due = { state: 'delayed', ...this.#ofName, due_at: { atMost: nowMs } } as const;
     // With separate reads, a job that's released in between would be missed.
     const [jobs] = await this.#tables.send([
@@ -168,7 +183,9 @@ export class Dispatcher {
     const next = [...firstJobs.values()].filter(({ state }) => state === 'queued');
     // If one of these became due after `nowMs`, then an earlier job with the same delay did too.
     const latestMs = Math.max(...next.map(({ due_at }) => due_at));
-    return latestMs > nowMs ? await this.#findNext(hashes, latestMs) : next;
+    if (latestMs > nowMs) return await this.#findNext(hashes, latestMs);
+    const finished = jobs.filter((job) => job.has_key && !holdsKey(job));
+    return { next, notFreed: finished.map((job) => job.ordering_hash!) };
   }
 
   /** Returns false if any of the jobs has moved on or is locked, or if another job got its key first. */

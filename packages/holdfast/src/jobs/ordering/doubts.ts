@@ -36,7 +36,8 @@ export async function hasDoubt(tables: Tables, job: Job, limits: Limits): Promis
   );
 }
 
-async function findOpenCalls(tables: Tables, job: Job, limits: Limits): Promise<OpenCall[]> {
+/** Returns the job's calls that don't have a response. */
+export async function findOpenCalls(tables: Tables, job: Job, limits: Limits): Promise<OpenCall[]> {
   const { namespace } = tables;
   const where = {
     expires_at: null,

@@ -2,10 +2,22 @@
  * Fails the plain jobs of a job type that has become a schedule. A schedule's handler expects a run
  * instead of a payload, so nothing would ever take them.
  */
-import { ANY_HASH, FLAG, WAITING } from '../job-rows.ts';
+import { ANY_HASH, changeJob, FLAG, type JobChange, WAITING } from '../job-rows.ts';
+import { holdIfInDoubt } from '../ordering/doubts.ts';
 import type { JobRow, PolledType } from '../store/schema.ts';
-import { count, type Statement, update, type Where } from '../store/statements.ts';
+import { count, type Statement, select, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+
+const HOLDER_COLUMNS = [
+  'key',
+  'name',
+  'id',
+  'state',
+  'attempt_id',
+  'updated_at',
+  'ordering_hash',
+  'at_most_once',
+] as const;
 
 export class StrandedJobs {
   readonly #tables: Tables;
@@ -39,6 +51,7 @@ export class StrandedJobs {
     const tables = this.#tables;
     const error = `"${name}" is now a schedule, so no worker runs the jobs that were enqueued for it. Give the schedule a different name and retry this job, or cancel it.`;
     const set = { state: 'failed', error, error_detail: null, updated_at: tables.now() } as const;
+    await this.#holdKeysInDoubt(name, set);
     const fail = (ordering_hash: typeof ANY_HASH | null) =>
       update('jobs', {
         where: { ...this.#wherePlain([name]), ordering_hash },
@@ -55,6 +68,19 @@ export class StrandedJobs {
     if (total === 0) return;
     const text = `"${name}" is now a schedule, so ${total} of the jobs that were enqueued for it failed without running. To run them, give the schedule a different name and retry them.`;
     tables.host.log('error', text, { schedule: name, worker: tables.host.holder });
+  }
+
+  /** A job that's waiting to retry an unanswered call becomes in doubt instead of failing, so that it keeps its ordering key. */
+  async #holdKeysInDoubt(name: string, failed: JobChange): Promise<void> {
+    const tables = this.#tables;
+    const where = { ...this.#wherePlain([name]), state: WAITING, ordering_hash: ANY_HASH };
+    const [rows] = await tables.send([
+      select('jobs', { columns: HOLDER_COLUMNS, where: { ...where, attempts: { atLeast: 1 } } }),
+    ]);
+    for (const row of rows) {
+      const change = await holdIfInDoubt(tables, { row, change: failed }, {});
+      if (change !== failed) await changeJob(tables, { row, change }, {});
+    }
   }
 
   /** A delayed job is left alone until it's due, in case the deploy is rolled back first. */

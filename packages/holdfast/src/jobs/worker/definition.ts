@@ -6,7 +6,6 @@ import type { Job, JobOptions } from '../calls.ts';
 import { encodeValue } from '../values.ts';
 
 export interface Definition {
-  readonly isSchedule?: boolean;
   readonly name: string;
   readonly handler: (payload: never, job: Job<never, unknown>) => unknown;
   /** As JSON, or null if the job doesn't use checkpoints. */
@@ -19,6 +18,8 @@ export interface Definition {
   readonly atMostOnce: boolean;
   readonly coalesce: boolean;
   readonly isWorker: boolean;
+  /** A schedule only takes its scheduled runs, and any other job type never takes them. */
+  readonly isSchedule?: boolean;
 }
 
 const OPTIONS: OptionNames<JobOptions> = {

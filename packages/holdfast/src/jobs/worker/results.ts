@@ -10,7 +10,7 @@ import type { JobId } from '../../model/jobs.ts';
 import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { whereHolder } from '../ordering/lookups.ts';
-import { type JobIdentity, toRetiredKey } from '../retention.ts';
+import { type JobIdentity, OUTCOME, toRetiredKey } from '../retention.ts';
 import type { Listener } from '../store/contract.ts';
 import type { JobRow } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
@@ -47,7 +47,6 @@ const POLL_MS = 200;
 const LISTENING_POLL_MS = 1_000;
 /** How long an unused listening connection stays open, and how long to wait before opening another one. */
 const LISTEN_MS = 30_000;
-const OUTCOME = ['state', 'result', 'error', 'coalesced_into', 'coalesced_enqueue_id'] as const;
 const COLUMNS = [...OUTCOME, 'key', 'enqueue_id', 'ordering_hash'] as const;
 
 type PolledJob = Pick<JobRow, (typeof COLUMNS)[number]>;
@@ -176,7 +175,7 @@ export class Results {
     return isNotified ? LISTENING_POLL_MS : POLL_MS;
   }
 
-  /** Returns each job's row. If a newer job has taken the ID, that's the copy that its `enqueue` left behind. */
+  /** Returns each job's row. If a newer job has taken the ID, the outcome comes from the job's retired row. */
   async #readJobs(jobs: readonly JobIdentity[]): Promise<(PolledJob | undefined)[]> {
     const read = async (key: string[]): Promise<PolledJob[]> => {
       if (key.length === 0) return [];
@@ -186,9 +185,11 @@ export class Results {
     const rows = await read(jobs.map(({ key }) => key));
     const found = new Map(rows.map((row) => [identify(row), row]));
     const retired = await read(jobs.filter((job) => !found.has(identify(job))).map(toRetiredKey));
-    return jobs.map(
-      (job) => found.get(identify(job)) ?? retired.find(({ key }) => key === toRetiredKey(job)),
-    );
+    const readRetired = (job: JobIdentity): PolledJob | undefined => {
+      const row = retired.find(({ key }) => key === toRetiredKey(job));
+      return row && { ...row, ...decodeValue<JobOutcome>(row.result) };
+    };
+    return jobs.map((job) => found.get(identify(job)) ?? readRetired(job));
   }
 
   /** Only deadlock detection needs this, so it's skipped unless a handler might be the one that's waiting. */

@@ -79,7 +79,7 @@ export const JOB_ACTIONS: Readonly<Record<JobAction, Route>> = {
     const decision = call.query.get('decision') ?? '';
     const resolution = await parseResolution(decision, () => readResponse(call));
     return await withDatabase(({ database, id, limits }) =>
-      resolveEffect(database, resolution, { ...limits, id, version, ...parseConfirmation(call) }),
+      resolveEffect(database, resolution, { ...limits, id, version }),
     )(call);
   },
 };

@@ -288,7 +288,7 @@ begin
       stalls_at = coalesce(stalls_at, (given ->> 'stalls_at')::timestamptz)
     where key = any (array(select key from holdfast_guard.jobs
       where state = wanted ->> 'state' and namespace = wanted ->> 'namespace' and name = wanted ->> 'name'
-        and due_at <= (wanted ->> 'due_at')::timestamptz
+        and due_at <= (wanted ->> 'due_at')::timestamptz and scheduled_at is null
       order by due_at, id limit (request -> 'limit')::integer for update skip locked))
     returning key, name, id, state, payload, checkpoint, recent_checkpoints, error, enqueue_id, attempt_id, commits, attempts,
       failures, crashes, holder, at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash,
