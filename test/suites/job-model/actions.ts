@@ -1,0 +1,540 @@
+/**
+ * Everything that a sequence can do. An action starts its call and returns right away, so the call
+ * overlaps with the actions after it. To add an action, add an entry to `ACTIONS`.
+ */
+import fc from 'fast-check';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { EnqueueOptions, JobFilter } from '../../../packages/holdfast/src/index.ts';
+import { addResponse, describeEffect, findEffect, SCHEDULE, startReplica } from './application.ts';
+import { completionsOf } from './facts.ts';
+import type { Call, Effect, Enqueue, Job, Operation, Write } from './history.ts';
+import * as inputs from './inputs.ts';
+import { HOUR_MS, type JobInput, MINUTE_MS, type Mix, MONTH_MS } from './inputs.ts';
+import { START_MS, type Trap } from './simulation.ts';
+import type { Replica, World } from './world.ts';
+
+export interface Context {
+  readonly world: World;
+  readonly replica: Replica;
+  /** Call this once the action has had an effect. An action that finds nothing to act on isn't counted. */
+  readonly count: () => void;
+}
+
+export type Topic =
+  | 'enqueue'
+  | 'wait'
+  | 'operate'
+  | 'retry'
+  | 'effect'
+  | 'schedule'
+  | 'fault'
+  | 'time';
+
+export interface Action<Input = never> {
+  readonly topic: Topic;
+  readonly weight: number;
+  readonly input: (mix: Mix) => fc.Arbitrary<unknown>;
+  /** No events run until this has settled, so it must not await a call. */
+  run(context: Context, input: Input): unknown;
+}
+
+function action<Input>(
+  [topic, weight]: readonly [Topic, number],
+  input: fc.Arbitrary<Input> | ((mix: Mix) => fc.Arbitrary<Input>),
+  run: (context: Context, input: Input) => unknown,
+): Action {
+  return { topic, weight, input: typeof input === 'function' ? input : () => input, run };
+}
+
+/** Picks a target by counting back from the newest candidate. */
+const target = fc.nat(5);
+const none = fc.constant(undefined);
+const typeName = fc.constantFrom<Job['name']>('task', 'task', 'task', 'sync');
+const jobList = (mix: Mix) => fc.array(inputs.job(mix), { minLength: 1, maxLength: 4 });
+const atWrite = fc.integer({ min: 1, max: 4 });
+const freezeMs = fc.constantFrom(3_000, 25_000, 10 * MINUTE_MS);
+
+export const ACTIONS: Record<string, Action> = {
+  enqueue: action(['enqueue', 10], inputs.job, (context, input) =>
+    enqueue(context, addJob(context.world, input)),
+  ),
+
+  enqueueMany: action(['enqueue', 3], jobList, ({ world, replica, count }, list) => {
+    const jobs = addJobs(world, list);
+    const call = world.call(replica, `enqueueMany ${jobs.map(describe).join(', ')}`, async () => {
+      const result = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry));
+      for (const [at, job] of jobs.entries()) job.id = result.ids[at];
+      if (result.created === jobs.length) Object.assign(call, { created: true });
+      count();
+      return result.created;
+    });
+    for (const job of jobs) job.enqueues.push(call);
+  }),
+
+  'enqueue with tx': action(['enqueue', 3], jobList, (context, list) =>
+    enqueueInTransaction(context, list, 'commit'),
+  ),
+
+  'enqueue and roll back': action(['enqueue', 1], jobList, (context, list) =>
+    enqueueInTransaction(context, list, 'roll back'),
+  ),
+
+  'enqueue again': action(['wait', 2], target, (context, back) => {
+    const job = pick(context.world.history.jobs.filter(canRepeat), back);
+    if (job) enqueue(context, job);
+  }),
+
+  enqueueAndWait: action(['wait', 4], inputs.job, (context, input) =>
+    enqueueAndWait(context, addJob(context.world, input)),
+  ),
+
+  'enqueueAndWait again': action(['wait', 1], target, (context, back) => {
+    const job = pick(context.world.history.jobs.filter(canRepeat), back);
+    if (job) enqueueAndWait(context, job);
+  }),
+
+  get: action(['operate', 2], target, (context, back) => {
+    const job = pick(
+      context.world.history.jobs.filter(({ id }) => id),
+      back,
+    );
+    if (job) void get(context, job);
+  }),
+
+  cancel: action(['operate', 2], target, (context, back) =>
+    operateOnJob(context, { kind: 'cancel', back }),
+  ),
+
+  retry: action(
+    ['operate', 2],
+    fc.record({ back: target, force: fc.boolean() }),
+    (context, input) => operateOnJob(context, { kind: 'retry', ...input }),
+  ),
+
+  restart: action(
+    ['operate', 2],
+    fc.record({ back: target, force: fc.boolean() }),
+    (context, input) => operateOnJob(context, { kind: 'restart', ...input }),
+  ),
+
+  'cancel by key': action(['operate', 1], target, (context, back) => {
+    const { name, orderingKey } =
+      pick(
+        listOpenJobs(context.world).filter((job) => job.orderingKey),
+        back,
+      ) ?? {};
+    if (!name || !orderingKey) return;
+    const covers = (job: Job) => job.name === name && job.orderingKey === orderingKey;
+    operate(
+      context,
+      `cancel ${name} jobs with key ${orderingKey}`,
+      { kind: 'cancelKey', covers },
+      () => context.replica.types[name].cancel({ orderingKey }),
+    );
+  }),
+
+  cancelFailed: action(['operate', 1], typeName, (context, name) => {
+    const covers = (job: Job) => job.name === name;
+    operate(context, `cancelFailed ${name}`, { kind: 'cancelFailed', covers }, () =>
+      context.replica.holdfast.jobs.cancelFailed({ name }),
+    );
+  }),
+
+  retryFailed: action(['retry', 2], typeName, (context, name) =>
+    retryFailed(context, { name }, false),
+  ),
+
+  'retryFailed with includeOrdered': action(['retry', 2], typeName, (context, name) =>
+    retryFailed(context, { name }, true),
+  ),
+
+  effect: action(
+    ['effect', 3],
+    fc.record({ id: fc.constantFrom('e1', 'e2', 'e3'), plan: inputs.effectPlan }),
+    ({ world, replica, count }, { id, plan }) => {
+      const effect = findEffect(world, { ...plan, id, job: undefined });
+      const { request, options } = describeEffect(world, replica, effect);
+      const make = () => replica.holdfast.effect(id, request, options as never).finally(count);
+      effect.calls.push(world.call(replica, `effect ${id}`, make));
+    },
+  ),
+
+  'resolve an effect': action(
+    ['effect', 4],
+    fc.record({ back: target, choice: fc.nat(5) }),
+    (context, input) => {
+      const unsettled = ({ calls, reply }: Effect) =>
+        reply !== 'responds' || calls.at(-1)!.status !== 'resolved';
+      const effect = pick(context.world.history.effects.filter(unsettled), input.back);
+      if (effect)
+        void resolveEffect(context, effect, (actions) => actions[input.choice % actions.length]);
+    },
+  ),
+
+  withIdempotencyKey: action(
+    ['effect', 3],
+    fc.record({
+      key: fc.constantFrom('k1', 'k2'),
+      throws: fc.constantFrom(false, false, false, true),
+    }),
+    ({ world, replica, count }, { key, throws }) => {
+      const call = world.call(replica, `withIdempotencyKey ${key}`, (own) => {
+        const callback = (tx: unknown) => {
+          const label = `${key} write ${world.history.writes.length}`;
+          const written = world.write(tx, { kind: 'key', label, key, call: own }, label);
+          if (!throws) return written;
+          return written instanceof Promise ? written.then(rollBack) : rollBack();
+        };
+        return replica.holdfast.withIdempotencyKey(key, callback).finally(count);
+      });
+      world.history.keyCalls.push({ key, call });
+    },
+  ),
+
+  trigger: action(
+    ['schedule', 2],
+    fc.record({ extra: fc.boolean(), includeOrdered: fc.boolean(), waits: fc.boolean() }),
+    async (context, { waits, ...options }) => {
+      const { holdfast, schedule } = context.replica;
+      const label = `trigger ${JSON.stringify(options)}`;
+      const call = operate(context, label, { kind: 'trigger', covers: () => false }, async () => {
+        await (waits && schedule
+          ? schedule.triggerAndWait(options)
+          : holdfast.schedules.trigger(SCHEDULE, options));
+      });
+      const covers = (job: Job) => job.run !== undefined;
+      context.world.history.operations.push({
+        kind: 'retryFailed',
+        call,
+        covers,
+        isForced: options.includeOrdered,
+      });
+      // `triggerAndWait` starts with an import, which takes real time. Imports finish in order.
+      await import('node:os');
+    },
+  ),
+
+  pause: action(['schedule', 1], none, (context) =>
+    operate(context, 'pause', { kind: 'pause', covers: () => false }, () =>
+      context.replica.holdfast.schedules.pause(SCHEDULE),
+    ),
+  ),
+
+  resume: action(['schedule', 1], none, (context) => void resume(context)),
+
+  crash: action(['fault', 1], atWrite, (context, writesLeft) =>
+    setTrap(context, { writesLeft, text: 'crashes', frozenMs: Infinity }),
+  ),
+
+  freeze: action(
+    ['fault', 1],
+    fc.record({ writesLeft: atWrite, frozenMs: freezeMs }),
+    (context, input) => setTrap(context, { ...input, text: 'writes' }),
+  ),
+
+  'lose a request': action(['fault', 1], atWrite, (context, writesLeft) =>
+    setTrap(context, { writesLeft, loses: 'request', text: 'loses a request', frozenMs: 0 }),
+  ),
+
+  'lose a response': action(
+    ['fault', 2],
+    fc.record({ writesLeft: atWrite, frozenMs: fc.oneof(fc.constant(0), freezeMs) }),
+    (context, input) => setTrap(context, { ...input, loses: 'response', text: 'loses a response' }),
+  ),
+
+  disconnect: action(
+    ['fault', 1],
+    fc.constantFrom(1_000, 15_000),
+    ({ world, replica, count }, ms) => {
+      replica.process.offlineUntilMs = replica.process.now() + ms;
+      world.noteTrouble(`${replica.name} is offline for ${ms} ms`, ms);
+      count();
+    },
+  ),
+
+  'slow down': action(['retry', 2], none, ({ world, replica, count }) => {
+    replica.process.slowUntilMs = replica.process.now() + 6_000;
+    world.noteTrouble(`${replica.name} has a slow network for 6 s`, 8_000);
+    count();
+  }),
+
+  redeploy: action(
+    ['fault', 1],
+    fc.record({ settings: inputs.settings, drain: fc.constantFrom(0, 3_000) }),
+    async ({ world, replica, count }, { settings, drain }) => {
+      world.noteTrouble(
+        `${replica.name} is redeployed with ${JSON.stringify(settings)}`,
+        drain + 5_000,
+      );
+      replica.process.traps = [];
+      world.call(replica, 'close', () => replica.holdfast.close({ drain }));
+      await startReplica(world, replica.name, settings);
+      count();
+    },
+  ),
+
+  'let seconds pass': action(
+    ['time', 2],
+    fc.constantFrom(2, 6, 24),
+    async ({ world, count }, seconds) => {
+      await letTimePass(world, seconds * 1_000);
+      count();
+    },
+  ),
+
+  /** This is how rows get pruned, since the replicas sweep when they wake up. */
+  'skip ahead': action(
+    ['time', 2],
+    fc.constantFrom(2 * MINUTE_MS, 2 * MINUTE_MS, 2 * HOUR_MS, MONTH_MS + HOUR_MS),
+    async ({ world, count }, ms) => {
+      await skipAhead(world, ms);
+      count();
+    },
+  ),
+};
+
+/** Moves in hops that are too short to look like an outage, which saves most of the polls. */
+export async function letTimePass({ simulation }: World, ms: number): Promise<void> {
+  for (let leftMs = ms; leftMs > 0; leftMs -= 2_000) {
+    await simulation.run(250);
+    simulation.nowMs += 1_750;
+  }
+}
+
+export async function skipAhead(world: World, ms: number): Promise<void> {
+  world.noteTrouble(`${ms / MINUTE_MS} minutes pass`, ms);
+  await world.simulation.skip(ms);
+}
+
+export function resume(context: Context): Call {
+  const { holdfast } = context.replica;
+  return operate(context, 'resume', { kind: 'resume', covers: () => false }, () =>
+    holdfast.schedules.resume(SCHEDULE),
+  );
+}
+
+export async function get({ world, replica, count }: Context, job: Job): Promise<void> {
+  const call = world.call(replica, `get ${job.label}`, async () => {
+    const found = await replica.holdfast.jobs.get(job.name, job.id!);
+    if (!found) return undefined;
+    const { state, attempts, result, coalescedInto } = found;
+    return { state, attempts, result, coalescedInto };
+  });
+  await call.done;
+  if (call.status !== 'resolved') return;
+  job.reports.push(call);
+  count();
+}
+
+type Resolution = 'response' | 'call-again' | 'abandon' | 'reopen' | 'acknowledge';
+
+/** Reads the effect first, as an operator would, and takes one of the actions that it offers. */
+export async function resolveEffect(
+  context: Context,
+  effect: Effect,
+  choose: (actions: readonly Resolution[]) => Resolution | undefined,
+): Promise<void> {
+  const { world, replica } = context;
+  const report = await replica.holdfast.effects.get(effect.id).catch(() => undefined);
+  const choice = report && choose(report.actions);
+  if (!choice) return;
+  if (choice === 'call-again') effect.permissions.push(world.history.now());
+  const resolution = choice === 'response' ? { response: addResponse(world, effect) } : choice;
+  const operation = {
+    kind: choice === 'abandon' ? 'abandon' : 'resolve',
+    covers: (job: Job) => job === effect.job,
+  } as const;
+  operate(context, `resolve ${effect.id} with ${choice}`, operation, () =>
+    replica.holdfast.effects.resolve(effect.id, resolution, { version: report.version }),
+  );
+}
+
+function addJob(world: World, { id, sync, orderingKey, when, script }: JobInput): Job {
+  const timing = when && 'runAt' in when ? { runAt: world.simulation.nowMs + when.runAt } : when;
+  // A `sync` job shares its payload with others, so its handler can only recognize it by its ID.
+  const identity = sync
+    ? ({ name: 'sync', payload: sync } as const)
+    : ({ name: 'task', ...(id !== 'own' && { id: id === 'generated' ? undefined : id }) } as const);
+  return world.addJob({ ...identity, ...timing, orderingKey, script });
+}
+
+/** The jobs in a list have the same type, and different IDs. */
+function addJobs(world: World, list: readonly JobInput[]): Job[] {
+  const [first] = list;
+  return list.map((input) => {
+    const id = input === first || input.id === 'generated' ? input.id : 'own';
+    return addJob(world, { ...input, id, sync: first!.sync && (input.sync ?? first!.sync) });
+  });
+}
+
+function toOptions({ id, orderingKey, delay, runAt }: Job): EnqueueOptions {
+  return {
+    id,
+    orderingKey,
+    delay: delay === undefined ? undefined : `${delay}ms`,
+    runAt: runAt === undefined ? undefined : new Date(START_MS + runAt),
+  };
+}
+
+function toEntry(job: Job): EnqueueOptions & { payload: string } {
+  return { payload: job.payload, ...toOptions(job) };
+}
+
+function describe({ label, name, id, payload, orderingKey, delay, runAt, script }: Job): string {
+  const steps = script.steps.map((step) =>
+    typeof step === 'string' ? step : `${step.style} effect`,
+  );
+  const options = {
+    id: id === label ? undefined : id,
+    sync: name === 'sync' ? payload : undefined,
+    orderingKey,
+    delay,
+    runAt,
+  };
+  const details = Object.entries(options).flatMap(([key, value]) =>
+    value === undefined ? [] : `${key}=${value}`,
+  );
+  const plan = [...(script.startsOver ? ['start over'] : []), ...steps, script.end];
+  return [label, ...details, `[${plan.join(', ')}]`].join(' ');
+}
+
+function enqueue({ world, replica, count }: Context, job: Job): void {
+  const call: Enqueue = world.call(replica, `enqueue ${describe(job)}`, async () => {
+    const { id, created } = await replica.types[job.name]
+      .enqueue(job.payload, toOptions(job))
+      .finally(count);
+    job.id = id;
+    call.created = created;
+    return { created };
+  });
+  job.enqueues.push(call);
+}
+
+function enqueueAndWait({ world, replica, count }: Context, job: Job): void {
+  const call = world.call(replica, `enqueueAndWait ${describe(job)}`, () =>
+    replica.types[job.name].enqueueAndWait(job.payload, toOptions(job)).finally(count),
+  );
+  job.enqueues.push(call);
+  job.waits.push(call);
+}
+
+/** Unless it would block other writers, the transaction stays open while the next events run. */
+async function enqueueInTransaction(
+  { world, replica, count }: Context,
+  list: readonly JobInput[],
+  ending: 'commit' | 'roll back',
+): Promise<void> {
+  const { database, simulation } = world;
+  const jobs = addJobs(world, list);
+  const label = `enqueue ${jobs.map(describe).join(', ')} and ${ending}`;
+  const write: Write = { kind: 'enqueue', label: `the transaction with ${jobs[0]!.label}` };
+  const staysOpen = !database.hasOneWriter && jobs.every((job) => job.id !== 'x' && job.id !== 'y');
+  const { promise: isOpen, resolve: noteOpen } = deferred<void>();
+  const call = world.call(replica, label, async () => {
+    await database.client.transact(async (tx) => {
+      const { ids } = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx });
+      for (const [at, job] of jobs.entries()) job.id = ids[at];
+      await world.write(tx, write, undefined);
+      if (staysOpen)
+        await new Promise<void>((resolve) => {
+          const run = () => Promise.all([resolve(), call.done]);
+          simulation.add({ atMs: simulation.nowMs + simulation.random.integer(1, 200), run });
+          noteOpen();
+        });
+      count();
+      if (ending === 'roll back') rollBack();
+    });
+    Object.assign(call, { created: true });
+    await world.readRows({ isForced: true });
+  });
+  for (const job of jobs) job.enqueues.push(call);
+  await Promise.race([isOpen, call.done]);
+}
+
+function rollBack(): never {
+  throw new Error('rolled back');
+}
+
+/** Repeating a call only makes sense if it had an ID, and no other job has used that ID. */
+function canRepeat({ id, label, run }: Job, _: number, jobs: Job[]): boolean {
+  return (
+    id === label &&
+    run === undefined &&
+    jobs.find((job) => job.id === id)!.enqueues[0]!.status !== 'pending'
+  );
+}
+
+function listOpenJobs({ history }: World): Job[] {
+  return history.jobs.filter((job) => job.id && completionsOf(history, job).length === 0);
+}
+
+function pick<T>(candidates: readonly T[], back: number): T | undefined {
+  return candidates.at(-1 - (back % candidates.length));
+}
+
+/** The action counts if the call succeeds, unless it reports that it changed 0 jobs. */
+function operate(
+  { world, replica, count }: Context,
+  label: string,
+  operation: Omit<Operation, 'call'>,
+  make: () => Promise<unknown>,
+): Call {
+  const call = world.call(replica, label, async () => {
+    const result = await make();
+    if (result !== 0) count();
+    return result;
+  });
+  world.history.operations.push({ ...operation, call });
+  return call;
+}
+
+function operateOnJob(
+  context: Context,
+  { kind, back, force }: { kind: 'cancel' | 'retry' | 'restart'; back: number; force?: boolean },
+): void {
+  const { name, id, label } = pick(listOpenJobs(context.world), back) ?? {};
+  if (!name || !id) return;
+  const operation = { kind, covers: (job: Job) => job.id === id, isForced: force === true };
+  operate(context, `${kind} ${label}${force ? ' with force' : ''}`, operation, () =>
+    context.replica.holdfast.jobs[kind](name, id, force ? { force } : {}),
+  );
+}
+
+/** Lists the failed jobs first, as an operator would. */
+function retryFailed(context: Context, filter: JobFilter, includeOrdered: boolean): void {
+  const { jobs } = context.replica.holdfast;
+  const began = context.world.history.now();
+  const retry = ({ items }: Awaited<ReturnType<typeof jobs.list>>) => {
+    const operation = {
+      kind: 'retryFailed',
+      covers: (job: Job) => job.name === filter.name,
+      isForced: includeOrdered,
+      listed: { began, ids: items.map(({ id }) => id) },
+    } as const;
+    const label = `retryFailed ${filter.name}${includeOrdered ? ' with includeOrdered' : ''}`;
+    operate(
+      context,
+      label,
+      operation,
+      async () => (await jobs.retryFailed({ ...filter, includeOrdered })).retried,
+    );
+  };
+  jobs.list({ ...filter, state: 'failed' }).then(retry, () => {});
+}
+
+/** The fault only counts once it has struck. */
+function setTrap(
+  { world, replica: { name, process }, count }: Context,
+  { text, frozenMs, ...trap }: Omit<Trap, 'spring'> & { text: string; frozenMs: number },
+): void {
+  const spring = () => {
+    const isFreeze = frozenMs > 0 && frozenMs < Infinity;
+    process.frozenUntilMs = Math.max(process.frozenUntilMs, process.now() + frozenMs);
+    world.noteTrouble(
+      `${name} ${text}${isFreeze ? ` and freezes for ${frozenMs} ms` : ''}`,
+      isFreeze ? frozenMs : 0,
+    );
+    count();
+  };
+  process.traps.push({ ...trap, spring });
+}

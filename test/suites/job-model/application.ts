@@ -1,0 +1,255 @@
+/** The user's code: job handlers that follow a script, a schedule, and a provider for effects. */
+import {
+  type DatabaseSchedule,
+  type EffectCall,
+  HoldfastError,
+  NonRetryableError,
+  type Job as RunningJob,
+} from '../../../packages/holdfast/src/index.ts';
+import type { Attempt, Call, Effect, EffectPlan, Job, JobWrite, Settings, Step, Write } from './history.ts';
+import { IDEMPOTENT_FOR_MS } from './promises.ts';
+import { Process, START_MS } from './simulation.ts';
+import type { Replica, ReplicaName, World } from './world.ts';
+
+type Host = Omit<Replica, 'types' | 'schedule'>;
+
+export const SCHEDULE = 'report';
+const SNOOZE_MS = 3_000;
+const SLEEP_MS = 2_500;
+const EFFECT_TIMEOUT_MS = 2_000;
+
+export async function startReplica(world: World, name: ReplicaName, settings: Settings): Promise<void> {
+  const process = new Process(world.simulation);
+  world.network.starting.add(process);
+  const holdfast = await world.database.client.guard({
+    clock: process,
+    retention: `${settings.retention}ms`,
+    log() {},
+  });
+  // These methods load their code on first use, which takes real time. An invalid call gets that over with.
+  const groups = [holdfast.jobs, holdfast.effects, holdfast.schedules];
+  await Promise.allSettled(groups.map((methods) => methods.list({ waitTimeout: -1 })));
+  world.network.starting.delete(process);
+  const replica = defineJobs(world, { name, process, settings, holdfast });
+  world.replicas.set(name, replica);
+  world.everStarted.push(replica);
+}
+
+function defineJobs(world: World, host: Host): Replica {
+  const { holdfast, settings } = host;
+  const { retention, coalesce, retries, ...common } = settings;
+  const define = (name: Job['name']) =>
+    host.name === 'api'
+      ? holdfast.defineJob<string, unknown, number>(name)
+      : holdfast.defineJob(
+          name,
+          (payload: string, running) => {
+            const isJob = ({ id, label }: Job) =>
+              name === 'task' ? label === payload : id === running.id;
+            return new Handler(world, host, world.history.jobs.find(isJob)!, running).run();
+          },
+          {
+            ...common,
+            backoff: `${common.backoff}ms`,
+            initialCheckpoint: 0,
+            coalesce: coalesce && name === 'sync',
+            ...(!common.atMostOnce && { retries }),
+          },
+        );
+  const types = { task: define('task'), sync: define('sync') };
+  const hasSchedule = host.name !== 'api' && world.hasSchedule;
+  return { ...host, types, schedule: hasSchedule ? startSchedule(world, host, types) : undefined };
+}
+
+class Handler {
+  readonly #world: World;
+  readonly #host: Host;
+  readonly #job: Job;
+  readonly #running: RunningJob<unknown, number>;
+  readonly #attempt: Attempt;
+
+  constructor(world: World, host: Host, job: Job, running: RunningJob<unknown, number>) {
+    const label = `${job.label} attempt ${running.attempt}`;
+    const began = world.history.note(`    ${host.name} starts ${label}`);
+    this.#world = world;
+    this.#host = host;
+    this.#job = job;
+    this.#running = running;
+    this.#attempt = {
+      label,
+      began,
+      number: running.attempt,
+      settings: host.settings,
+      newEffects: [],
+    };
+    job.attempts.push(this.#attempt);
+  }
+
+  async run(): Promise<string> {
+    const { script } = this.#job;
+    const { signal, checkpoint } = this.#running;
+    signal.addEventListener('abort', () => {
+      if (HoldfastError.is(signal.reason, 'deadline-exceeded'))
+        this.#noteError('other', 'times out');
+    });
+    try {
+      for (const [at, step] of script.steps.entries())
+        if (script.startsOver || at >= checkpoint) await this.#take(step, at);
+      if (script.end === 'always throw') throw this.#noteError('planned', 'throws');
+      this.#attempt.finished = this.#world.history.now();
+      if (script.end === 'complete')
+        await this.#commit('completed', (callback) => this.#running.complete(callback));
+      return this.#attempt.label;
+    } catch (error) {
+      if (!signal.aborted) this.#noteError('other', 'fails');
+      throw error;
+    }
+  }
+
+  async #take(step: Step, at: number): Promise<unknown> {
+    const running = this.#running;
+    if (typeof step === 'object') return await this.#runEffect(step, at);
+    if (step === 'sleep') return await this.#host.process.sleep(SLEEP_MS);
+    if (step === 'checkpoint') {
+      await this.#commit(at + 1, (callback) => running.saveCheckpoint(at + 1, callback));
+      const isRepeated = !this.#world.isFirstTime(`${this.#job.label} saves ${at}`);
+      return this.#world.count(`handler: ${isRepeated ? 'repeated' : 'new'} checkpoint`);
+    }
+    if (!this.#world.isFirstTime(`${this.#job.label} reaches ${at}`)) return;
+    if (step === 'throw') throw this.#noteError('planned', 'throws');
+    if (step === 'give up') throw this.#noteError('fatal', 'gives up');
+    if (this.#host.settings.atMostOnce || running.signal.aborted) return;
+    const now = this.#world.history.note(`    ${this.#attempt.label} snoozes`);
+    this.#attempt.snoozedUntil = Math.floor(now) + SNOOZE_MS;
+    this.#world.count('handler: snoozes');
+    return running.snooze(SNOOZE_MS);
+  }
+
+  async #commit(
+    to: JobWrite['to'],
+    transact: (callback: (tx: unknown) => unknown) => Promise<unknown>,
+  ): Promise<void> {
+    let write: Write | undefined;
+    await transact((tx) => {
+      write = this.#describeWrite(to);
+      return this.#world.write(tx, write, this.#attempt.label);
+    });
+    write!.isAcknowledged = true;
+  }
+
+  #describeWrite(to: JobWrite['to']): Write {
+    const label = `${this.#attempt.label} (${typeof to === 'number' ? `checkpoint ${to}` : to})`;
+    const from = this.#running.checkpoint;
+    return { kind: 'job', label, job: this.#job, attempt: this.#attempt, from, to };
+  }
+
+  async #runEffect(plan: EffectPlan, at: number): Promise<void> {
+    const world = this.#world;
+    const effect = findEffect(world, { ...plan, id: `${this.#job.label}/${at}`, job: this.#job });
+    const isNew = effect.calls.length === 0;
+    this.#attempt.hasUsedEffect ||= !effect.calls.some(({ status }) => status === 'resolved');
+    const { settings } = this.#host;
+    const call: Call = { began: world.history.now(), ended: Infinity, settings, status: 'unknown' };
+    effect.calls.push(call);
+    const { request, options } = describeEffect(world, this.#host, effect);
+    call.value = await this.#running.effect(effect.id, request, options as never);
+    call.status = 'resolved';
+    if (isNew && plan.reply === 'responds') this.#attempt.newEffects.push(world.history.now());
+    world.count(`handler: effect ${plan.hasStore ? 'with' : 'without'} store`);
+  }
+
+  #noteError(kind: NonNullable<Attempt['error']>['kind'], verb: string): Error {
+    if (!this.#attempt.error) {
+      this.#attempt.error = {
+        kind,
+        at: this.#world.history.note(`    ${this.#attempt.label} ${verb}`),
+      };
+      this.#world.count(`handler: ${verb}`);
+    }
+    return kind === 'fatal'
+      ? new NonRetryableError('The handler gave up.')
+      : new Error('The handler failed.');
+  }
+}
+
+/** Returns the effect with this ID, and adds it to the history if it's new. */
+export function findEffect(
+  { history }: World,
+  plan: EffectPlan & Pick<Effect, 'id' | 'job'>,
+): Effect {
+  if (!history.effects.some(({ id }) => id === plan.id))
+    history.effects.push({ ...plan, calls: [], requests: [], responses: [], permissions: [] });
+  return history.effects.find(({ id }) => id === plan.id)!;
+}
+
+/** Every response is unique, so a result shows which response it came from. */
+export function addResponse({ history }: World, effect: Effect): string {
+  const value = `response ${effect.responses.length + 1}`;
+  effect.responses.push({ at: history.now(), value });
+  return value;
+}
+
+/** Returns the arguments for `effect`, which include the provider. */
+export function describeEffect(world: World, { process }: Host, effect: Effect) {
+  const { history } = world;
+  const request = async ({ idempotencyKey: key }: EffectCall<null>): Promise<string> => {
+    const reply = effect.requests.length === 0 ? effect.reply : 'responds';
+    const at = history.note(`    the provider gets ${effect.id} and ${reply}`);
+    effect.requests.push({ at, key, isDeclined: reply === 'declines' });
+    world.count(`provider: ${reply}`);
+    await process.sleep(reply === 'responds late' ? 3 * EFFECT_TIMEOUT_MS : 5);
+    if (reply === 'declines' || reply === 'fails')
+      throw new Error(reply === 'fails' ? 'failed' : 'declined');
+    return addResponse(world, effect);
+  };
+  const recover = () => {
+    world.count('provider: is asked to recover');
+    if (effect.reply !== 'fails') return { response: addResponse(world, effect) };
+    effect.permissions.push(history.note(`    recover allows another call for ${effect.id}`));
+    return 'call-again' as const;
+  };
+  const store = (tx: unknown, response: string) =>
+    world.write(
+      tx,
+      { kind: 'store', label: `${effect.id} stores ${response}`, effect, response },
+      response,
+    );
+  const options = {
+    payload: null,
+    timeout: EFFECT_TIMEOUT_MS,
+    hadNoEffect: (error: unknown) => (error as Error).message === 'declined',
+    idempotentFor: effect.style === 'idempotent' ? (`${IDEMPOTENT_FOR_MS}ms` as const) : undefined,
+    recover: effect.style === 'recover' ? recover : undefined,
+    store: effect.hasStore ? store : undefined,
+  };
+  return { request, options };
+}
+
+/** Every other run fails once. A run that commits also enqueues a job, which fails until it's retried. */
+function startSchedule(world: World, host: Host, types: Replica['types']): DatabaseSchedule {
+  const { history } = world;
+  const run = (tx: unknown, { id, scheduledAt }: { id: string; scheduledAt: Date }) => {
+    if (world.isFirstTime(`run ${id}`) && world.simulation.random.chance(0.5))
+      throw new Error('The run failed.');
+    const label = `the run for ${id}`;
+    const write: Write = { kind: 'run', label, id, scheduledAt: scheduledAt.getTime() - START_MS };
+    const script = { steps: ['give up'], end: 'complete', startsOver: false } as const;
+    const job = world.addJob({ name: 'task', orderingKey: 'a', script, run: id });
+    job.enqueues.push({
+      began: history.now(),
+      settings: host.settings,
+      get ended() {
+        return write.committed ?? Infinity;
+      },
+      get created() {
+        return write.committed !== undefined;
+      },
+      status: 'resolved',
+    });
+    world.count('schedule: runs');
+    const enqueued = types.task.enqueue(job.payload, { tx, id: job.id, orderingKey: 'a' });
+    const finish = () => world.write(tx, write, label);
+    return enqueued instanceof Promise ? enqueued.then(finish) : finish();
+  };
+  return host.holdfast.schedule(SCHEDULE, '0 * * * *', run, { historyMax: 2 });
+}

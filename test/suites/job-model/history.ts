@@ -1,0 +1,186 @@
+/**
+ * Everything that the users of Holdfast observed during one sequence: their calls, their handlers,
+ * the rows that they committed, and the requests that a provider received.
+ *
+ * Times are in simulated milliseconds. Events in the same millisecond get increasing fractions, so
+ * comparing two times always tells which event came first.
+ */
+
+/** The options that a process was deployed with. Durations are in milliseconds. */
+export interface Settings {
+  readonly retention: number;
+  readonly retries: number;
+  readonly backoff: number;
+  readonly concurrency: number;
+  readonly timeout: number | undefined;
+  readonly atMostOnce: boolean;
+  /** Only applies to `sync` jobs. */
+  readonly coalesce: boolean;
+}
+
+/** A call takes effect sometime between `began` and `ended`. If its outcome is unknown, that could be any time later. */
+export interface Call<T = unknown> {
+  readonly began: number;
+  readonly settings: Settings;
+  ended: number;
+  status: 'pending' | 'resolved' | 'rejected' | 'unknown';
+  value?: T;
+  /** The error's code, or its message if it doesn't have one. */
+  code?: string;
+}
+
+export type EffectStyle = 'plain' | 'idempotent' | 'recover';
+export type Reply = 'responds' | 'declines' | 'fails' | 'responds late';
+
+export interface EffectPlan {
+  readonly style: EffectStyle;
+  readonly hasStore: boolean;
+  /** What the provider does with the first request. It responds to all the others. */
+  readonly reply: Reply;
+}
+
+/** Errors and snoozes only happen the first time that a job reaches them. */
+export type Step = 'checkpoint' | 'throw' | 'give up' | 'snooze' | 'sleep' | EffectPlan;
+
+/** What a job's handler does. */
+export interface Script {
+  readonly steps: readonly Step[];
+  readonly end: 'complete' | 'return' | 'always throw';
+  /** Whether each attempt ignores the job's checkpoint. */
+  readonly startsOver: boolean;
+}
+
+export interface Enqueue extends Call {
+  /** False if the call said that it didn't create the job. It's undefined if the call didn't say. */
+  created?: boolean | undefined;
+}
+
+/** A type, an ID, and a payload. It only stands for several runs if the same call is repeated after pruning. */
+export interface Job {
+  readonly label: string;
+  readonly name: 'task' | 'sync';
+  /** Undefined until `enqueue` returns the ID that it generated. */
+  id: string | undefined;
+  readonly payload: string;
+  readonly orderingKey?: string | undefined;
+  readonly delay?: number | undefined;
+  readonly runAt?: number | undefined;
+  readonly script: Script;
+  /** The scheduled run that enqueued it. */
+  readonly run?: string;
+  readonly enqueues: Enqueue[];
+  /** The `enqueueAndWait` calls, which are in `enqueues` too. */
+  readonly waits: Call[];
+  readonly attempts: Attempt[];
+  readonly reports: Report[];
+}
+
+export interface Attempt {
+  readonly label: string;
+  readonly number: number;
+  readonly began: number;
+  readonly settings: Settings;
+  /** When the handler returned or called `complete`. */
+  finished?: number;
+  /** When the handler threw or timed out. Only a `planned` error is sure to come from the script. */
+  error?: { readonly at: number; readonly kind: 'planned' | 'fatal' | 'other' };
+  snoozedUntil?: number;
+  /** When each effect that no earlier attempt had started was completed. */
+  readonly newEffects: number[];
+  /** Whether it ran an effect that may not have been completed before. */
+  hasUsedEffect?: boolean;
+}
+
+/** What `jobs.get` said about a job's ID. */
+export type Report = Call<
+  | {
+      readonly state: string;
+      readonly attempts: number;
+      readonly result: unknown;
+      readonly coalescedInto: string | undefined;
+    }
+  | undefined
+>;
+
+/** A row that user code wrote through `tx`. */
+export type Write = { committed?: number; isAcknowledged?: boolean; readonly label: string } & (
+  | JobWrite
+  | { readonly kind: 'store'; readonly effect: Effect; readonly response: unknown }
+  | { readonly kind: 'key'; readonly key: string; readonly call: Call }
+  | { readonly kind: 'run'; readonly id: string; readonly scheduledAt: number }
+  | { readonly kind: 'enqueue' }
+);
+
+export interface JobWrite {
+  readonly kind: 'job';
+  readonly job: Job;
+  readonly attempt: Attempt;
+  /** The checkpoint before and after this commit. */
+  readonly from: number;
+  readonly to: number | 'completed';
+}
+
+export interface Effect extends EffectPlan {
+  readonly id: string;
+  readonly job: Job | undefined;
+  readonly calls: Call[];
+  readonly requests: { readonly at: number; readonly key: string; readonly isDeclined: boolean }[];
+  /** The responses from the provider, `recover`, and operators. */
+  readonly responses: { readonly at: number; readonly value: string }[];
+  /** When `recover` or an operator allowed another request. */
+  readonly permissions: number[];
+}
+
+/** An operator's call. `covers` says whether it was aimed at a job. */
+export interface Operation {
+  readonly kind:
+    | 'retry'
+    | 'restart'
+    | 'retryFailed'
+    | 'cancel'
+    | 'cancelKey'
+    | 'cancelFailed'
+    | 'abandon'
+    | 'resolve'
+    | 'trigger'
+    | 'pause'
+    | 'resume';
+  readonly call: Call;
+  readonly covers: (job: Job) => boolean;
+  /** `force` or `includeOrdered`. */
+  readonly isForced?: boolean;
+  /** The failed jobs that the operator had listed just before. */
+  readonly listed?: { readonly began: number; readonly ids: readonly string[] };
+}
+
+export class History {
+  readonly jobs: Job[] = [];
+  readonly effects: Effect[] = [];
+  readonly operations: Operation[] = [];
+  readonly keyCalls: { readonly key: string; readonly call: Call }[] = [];
+  readonly calls: (Call & { readonly label: string })[] = [];
+  readonly writes: Write[] = [];
+  /** The periods in which a fault, a deployment, or a pause may have interrupted something. */
+  readonly troubles: { readonly from: number; readonly until: number }[] = [];
+  /** The same events as text, for people. */
+  readonly lines: string[] = [];
+  /** The IDs of the jobs that were listed as failed once everything had settled. */
+  failedAtEnd: readonly string[] | undefined;
+  readonly #clock: { readonly nowMs: number };
+  #last = 0;
+
+  constructor(clock: { readonly nowMs: number }) {
+    this.#clock = clock;
+  }
+
+  now(): number {
+    this.#last = Math.max(this.#clock.nowMs, this.#last + 1 / 1_024);
+    return this.#last;
+  }
+
+  /** Returns the time of the event. */
+  note(text: string): number {
+    this.lines.push(`${(this.#clock.nowMs / 1_000).toFixed(3).padStart(12)}  ${text}`);
+    return this.now();
+  }
+}

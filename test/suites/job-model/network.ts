@@ -1,0 +1,193 @@
+/**
+ * Puts the simulation between Holdfast and a real database. This is the only file that knows the
+ * implementation, and the model never sees the statements that pass through here.
+ *
+ * A transaction runs as one event, so the database's own locking isn't exercised. The `jobs` and
+ * `ordering` proofs cover that with real processes.
+ */
+import { systemRandom } from '../../../packages/holdfast/src/base/node/system.ts';
+import { Transaction } from '../../../packages/holdfast/src/database/transaction.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/index.ts';
+import type { Run, Store } from '../../../packages/holdfast/src/jobs/store/contract.ts';
+import type { Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
+import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
+import { Process, type Simulation, type Trap } from './simulation.ts';
+
+interface Message<T> {
+  readonly kind: 'read' | 'write' | 'renewal' | 'transaction';
+  /** `isLost` asks a transaction to roll back at its last moment. */
+  perform(isLost: boolean): Promise<T>;
+}
+
+const WRITES: readonly string[] = ['insert', 'put', 'update', 'delete'];
+
+export class Network {
+  /** Processes that are still starting. They talk to the database directly. */
+  readonly starting: Set<Process> = new Set();
+  readonly #simulation: Simulation;
+  readonly #afterTransaction: () => Promise<void>;
+  /** The transaction that's open, and the renewals that were sent alongside it. */
+  #open: { readonly process: Process; readonly renewals: unknown[] } | undefined;
+
+  constructor(simulation: Simulation, afterTransaction: () => Promise<void>) {
+    this.#simulation = simulation;
+    this.#afterTransaction = afterTransaction;
+  }
+
+  /** Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes this. */
+  install(): () => void {
+    const network = this;
+    const { send } = Tables.prototype;
+    const { run } = Transaction.prototype;
+    const { next } = systemRandom;
+    const wrapped = new WeakSet<Tables>();
+    Tables.prototype.send = function (this: Tables, statements, options) {
+      const { host } = this;
+      if (host.clock instanceof Process && !wrapped.has(this)) {
+        const store = network.#wrapStore(host.clock, host.requireStore());
+        host.requireStore = () => store;
+        wrapped.add(this);
+      }
+      return send.call(this, statements, options) as never;
+    };
+    Transaction.prototype.run = function (this: Transaction, body, keys) {
+      const { clock } = this.plan;
+      if (!(clock instanceof Process) || network.starting.has(clock))
+        return run.call(this, body, keys) as never;
+      return network
+        .#transact(clock, body, (wrappedBody) => run.call(this, wrappedBody, keys))
+        .catch((error) => ({ kind: 'error', error })) as never;
+    };
+    systemRandom.next = () => this.#simulation.random.next();
+    return () => {
+      Tables.prototype.send = send;
+      Transaction.prototype.run = run;
+      systemRandom.next = next;
+    };
+  }
+
+  /** Leaves out dedicated connections, because notifications would arrive in real time. */
+  #wrapStore(process: Process, store: Store): Store {
+    const runOnce: Run = (statements, isGroup) =>
+      this.#send(process, {
+        kind: classify(statements),
+        async perform() {
+          const results = await store.borrow((run) => run(statements, isGroup));
+          return results.map((result, at) => replaceTime(process, statements[at]!, result));
+        },
+      });
+    const runRowByRow: Run = async (statements) => {
+      const results = [];
+      for (const statement of statements) {
+        const parts = [];
+        for (const part of this.#splitByRow(statement)) parts.push(...(await runOnce([part])));
+        results.push(parts.reduce((sum, count) => Number(sum) + Number(count)));
+      }
+      return results;
+    };
+    const replaced: Partial<Record<string | symbol, unknown>> & Pick<Store, 'borrow' | 'join'> = {
+      connect: undefined,
+      canNotify: false,
+      borrow: (use) => use(store.insertsOneByOne ? runRowByRow : runOnce),
+      join(tx) {
+        const send = store.join(tx);
+        return (statement) => (statement.kind === 'time' ? process.wall() : send(statement));
+      },
+    };
+    return new Proxy(store, {
+      get: (_, key) => Reflect.get(key in replaced ? replaced : store, key),
+    });
+  }
+
+  /**
+   * MongoDB makes the rows of one write visible one at a time, but too quickly for a seed to control.
+   * We emulate that by sending one statement per row. Inserts keep their order, and other writes don't.
+   */
+  #splitByRow(statement: Statement): Statement[] {
+    if (statement.kind === 'insert')
+      return statement.rows.map((row) => ({ ...statement, rows: [row] }));
+    if (statement.kind !== 'update' && statement.kind !== 'delete') return [statement];
+    const { where, limit = Infinity } = statement;
+    if (!Array.isArray(where.key) || where.key.length > limit) return [statement];
+    const parts: Statement[] = [];
+    for (const key of where.key) {
+      const at = this.#simulation.random.integer(0, parts.length + 1);
+      parts.splice(at, 0, { ...statement, where: { ...where, key } });
+    }
+    return parts;
+  }
+
+  #transact<T, R>(
+    process: Process,
+    body: () => Promise<T>,
+    run: (body: () => Promise<T>) => Promise<R>,
+  ): Promise<R> {
+    const perform = async (isLost: boolean) => {
+      const renewals: unknown[] = [];
+      const result = await run(async () => {
+        // Before a handler's callback starts, Holdfast may wait for a renewal.
+        this.#open = { process, renewals };
+        const { events } = this.#simulation;
+        for (const event of [...events])
+          if (event.renews === process && events.delete(event)) await event.run();
+        const value = await body();
+        if (isLost) throw lostConnection();
+        return value;
+      });
+      this.#open = undefined;
+      await Promise.all(renewals);
+      await this.#afterTransaction();
+      return result;
+    };
+    return this.#send(process, { kind: 'transaction', perform });
+  }
+
+  /** Schedules a request, which then schedules its response. */
+  #send<T>(process: Process, { kind, perform }: Message<T>): Promise<T> {
+    if (this.starting.has(process)) return perform(false);
+    const renews = kind === 'renewal' ? process : undefined;
+    const schedule = (owner: Process | undefined, run: () => unknown): void => {
+      if (renews && renews === this.#open?.process) this.#open.renewals.push(run());
+      else this.#simulation.add({ atMs: process.findArrival(), owner, renews, run });
+    };
+    return new Promise((resolve, reject) => {
+      const fail = (error: unknown) => schedule(process, () => reject(error));
+      schedule(kind === 'transaction' ? process : undefined, async () => {
+        if (process.now() < process.offlineUntilMs) return fail(lostConnection());
+        const trap = kind === 'write' || kind === 'transaction' ? takeTrap(process) : undefined;
+        const isLost = trap?.loses === 'request';
+        try {
+          if (isLost && kind !== 'transaction') throw lostConnection();
+          const result = await perform(isLost);
+          if (trap?.loses === 'response') throw lostConnection();
+          schedule(process, () => resolve(result));
+        } catch (error) {
+          fail(error);
+        }
+        trap?.spring();
+      });
+    });
+  }
+}
+
+function classify(statements: readonly Statement[]): Message<unknown>['kind'] {
+  const [first] = statements;
+  if (first && 'table' in first && first.table === 'workers' && WRITES.includes(first.kind))
+    return 'renewal';
+  return statements.some(({ kind }) => WRITES.includes(kind)) ? 'write' : 'read';
+}
+
+function replaceTime(process: Process, { kind }: Statement, result: unknown): unknown {
+  return kind === 'time' ? process.wall() : result;
+}
+
+function takeTrap(process: Process): Trap | undefined {
+  for (const trap of process.traps) trap.writesLeft--;
+  const due = process.traps.find(({ writesLeft }) => writesLeft <= 0);
+  process.traps = process.traps.filter((trap) => trap !== due);
+  return due;
+}
+
+function lostConnection(): HoldfastError {
+  return new HoldfastError('unavailable', 'The connection was lost.', { outcome: 'unknown' });
+}

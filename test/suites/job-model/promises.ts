@@ -1,0 +1,390 @@
+/**
+ * The model: the promises in docs/guarantees.md, written as checks on a history. Each one yields a
+ * sentence for every violation that it finds. Nothing here imports the implementation.
+ */
+import {
+  cancelsOf,
+  commitsOf,
+  completionsOf,
+  creatorsOf,
+  explicitRetriesOf,
+  findEarliestExpiry,
+  findNewCheckpoints,
+  findStoredBy,
+  isAhead,
+  isCalm,
+  listCommits,
+  listSingleRuns,
+  mayBeRecreated,
+  mayHaveFailed,
+  operationsOn,
+  twinsOf,
+} from './facts.ts';
+import type { Effect, History, Job } from './history.ts';
+
+export interface Violation {
+  readonly promise: string;
+  readonly detail: string;
+}
+
+export const IDEMPOTENT_FOR_MS = 3_600_000;
+/** A job fails after this many crashes without progress. */
+const CRASHES_MAX = 5;
+/** The errors that a call may throw even if nothing is wrong with the processes or the network. */
+const ORDINARY_ERRORS = [
+  ...['idempotency-conflict', 'conflict', 'not-found', 'job-failed', 'cancelled', 'in-doubt'],
+  ...['declined', 'rolled back'],
+];
+
+const PROMISES: Record<string, (history: History) => Iterable<string>> = {
+  *'a job completes at most once for each accepted enqueue'(history) {
+    for (const job of history.jobs) {
+      const accepted = mayBeRecreated(history, job) ? creatorsOf(job).length : 1;
+      if (completionsOf(history, job).length > accepted) yield `${job.label} completed again`;
+      if (creatorsOf(job).length === 0 && job.attempts.length > 0)
+        yield `${job.label} ran, although it was rejected, rolled back, or a duplicate`;
+    }
+  },
+
+  *'an ID is deduplicated for as long as it is retained'(history) {
+    for (const job of history.jobs) {
+      const created = job.enqueues.filter((call) => call.created);
+      if (created.length > 1 && !mayBeRecreated(history, job))
+        yield `${job.label} was created twice`;
+      for (const other of history.jobs) {
+        if (other === job || job.id === undefined || other.id !== job.id) continue;
+        const bothStored = Math.max(findStoredBy(job), findStoredBy(other));
+        if (bothStored < Math.min(...[job, other].map((one) => findEarliestExpiry(history, one))))
+          yield `${job.label} and ${other.label} had the same ID at the same time`;
+      }
+    }
+  },
+
+  *'a job can be read until its retention runs out, and no longer'(history) {
+    for (const job of listSingleRuns(history)) {
+      const [completion] = completionsOf(history, job);
+      const isOnlyOne = history.jobs.every((other) => other === job || other.id !== job.id);
+      for (const { began, ended, value } of job.reports) {
+        if (!value && findStoredBy(job) < began && ended < findEarliestExpiry(history, job))
+          yield `${job.label} disappeared`;
+        if (!value || !completion || completion.committed > began || !isOnlyOne) continue;
+        if (value.state !== 'completed') yield `${job.label} completed, but is ${value.state}`;
+        const { retention } = completion.attempt.settings;
+        const longest = Math.max(retention, ...job.enqueues.map((one) => one.settings.retention));
+        if (job.orderingKey === undefined && began > completion.committed + longest + 1)
+          yield `${job.label} outlived its retention`;
+      }
+    }
+  },
+
+  *'a checkpoint and its writes commit together'(history) {
+    for (const write of history.writes)
+      if (write.isAcknowledged && !write.committed) yield `${write.label} was lost`;
+    for (const job of listSingleRuns(history)) {
+      let checkpoint: number | 'completed' = 0;
+      for (const { from, to, label } of commitsOf(history, job)) {
+        if (from !== checkpoint) yield `${label} started from ${from} instead of ${checkpoint}`;
+        checkpoint = to;
+      }
+    }
+  },
+
+  *"a replaced or cancelled attempt can't commit"(history) {
+    for (const job of listSingleRuns(history))
+      for (const { attempt, committed, label } of commitsOf(history, job)) {
+        if (job.attempts.some(({ number, began }) => number > attempt.number && began < committed))
+          yield `${label} committed after a newer attempt had started`;
+        for (const { kind, call } of operationsOn(history, job, 'restart', 'cancel', 'cancelKey')) {
+          if (call.status !== 'resolved' || call.ended > committed) continue;
+          // Cancelling by key leaves jobs alone if they're failed or have an effect in doubt.
+          if (kind === 'cancelKey' && history.effects.some((one) => one.job === job)) continue;
+          const retries =
+            kind === 'cancel'
+              ? operationsOn(history, job, 'retry', 'restart')
+              : explicitRetriesOf(history, job);
+          const mayBeRetried = retries.some((retry) => retry.call.ended > call.began);
+          const isStopped =
+            kind === 'restart'
+              ? attempt.began < call.began
+              : findStoredBy(job) < call.began && !mayBeRetried;
+          if (isStopped) yield `${label} committed after ${kind}`;
+        }
+      }
+  },
+
+  *'jobs with the same key run one at a time'(history) {
+    for (const [job, other] of listPairs(history)) {
+      const commits = commitsOf(history, job);
+      for (const { committed, label } of commitsOf(history, other)) {
+        const before = commits.findLast((commit) => commit.committed < committed);
+        if (!before || before === commits.at(-1)) continue;
+        if (!explicitRetriesOf(history, job).some(({ call }) => call.ended > before.committed))
+          yield `${label} committed between two commits of ${job.label}`;
+      }
+    }
+  },
+
+  *'an older job never runs after a newer one, unless an operator asks for that'(history) {
+    for (const [older, newer] of listPairs(history)) {
+      if (!isAhead(history, older, newer) || !commitsAfter(history, [older, newer], 0)) continue;
+      const { began } = newer.enqueues[0]!;
+      if (!explicitRetriesOf(history, older).some(({ call }) => call.ended > began))
+        yield `${older.label} committed after ${newer.label}`;
+    }
+  },
+
+  *'jobs that are retried together keep their order'(history) {
+    for (const pair of listPairs(history)) {
+      if (!isAhead(history, ...pair)) continue;
+      const retries = new Set(pair.flatMap((job) => explicitRetriesOf(history, job)));
+      for (const { listed } of retries) {
+        if (!listed || !pair.every((job) => isListed(history, job, listed.ids))) continue;
+        const isOnlyRetry = [...retries].filter(({ call }) => call.ended > listed.began).length < 2;
+        if (isOnlyRetry && commitsAfter(history, pair, listed.began))
+          yield `${pair[0].label} committed after ${pair[1].label}`;
+      }
+    }
+  },
+
+  *'a delayed or snoozed job never starts early'(history) {
+    for (const job of history.jobs) {
+      const retries = operationsOn(history, job, 'retry', 'restart');
+      const due = job.runAt ?? Math.floor(job.enqueues[0]!.began) + (job.delay ?? 0);
+      for (const [at, { began, label }] of job.attempts.entries()) {
+        if (retries.some(({ call }) => call.began < began)) continue;
+        if (began < due) yield `${label} started before it was due`;
+        const previous = job.attempts[at - 1];
+        if (!previous?.snoozedUntil || mayBeRecreated(history, job)) continue;
+        if (
+          began < previous.snoozedUntil &&
+          isCalm(history, previous.began, previous.began + 20_000)
+        )
+          yield `${label} started before its snooze was over`;
+      }
+    }
+  },
+
+  *'coalescing never loses a change'(history) {
+    for (const job of listSingleRuns(history))
+      for (const { value } of job.reports) {
+        if (value?.state !== 'skipped') continue;
+        if (!listAbsorbers(history, job).some(({ id }) => id === value.coalescedInto))
+          yield `${job.label} was merged into ${value.coalescedInto}, which may miss its change`;
+      }
+  },
+
+  *'a failing job eventually fails'(history) {
+    for (const job of listSingleRuns(history)) {
+      const checkpoints = findNewCheckpoints(history, job);
+      const retries = operationsOn(history, job, 'retry', 'restart', 'retryFailed', 'resolve');
+      let [errors, since] = [0, 0];
+      for (const [at, { began, error, settings, hasUsedEffect }] of job.attempts.entries()) {
+        const next = job.attempts[at + 1];
+        if (!next) break;
+        const isWithin = (from: number, until = from) => from < next.began && until > since;
+        const isRetried = retries.some(({ call }) => isWithin(call.began, call.ended));
+        if (isRetried || hasUsedEffect || checkpoints.some((time) => isWithin(time))) errors = 0;
+        // A fault can keep an error from being recorded.
+        if (!isRetried && error && error.kind !== 'other' && isCalm(history, began, next.began))
+          errors += error.kind === 'fatal' ? Infinity : 1;
+        if (errors > settings.retries && error) yield `${next.label} started with no retries left`;
+        since = began;
+      }
+    }
+  },
+
+  *"a job that makes progress doesn't run out of retries"(history) {
+    for (const job of listSingleRuns(history)) {
+      if (history.jobs.some((other) => other !== job && other.id === job.id)) continue;
+      for (const { value, ended } of job.reports) {
+        if (value?.state !== 'failed' || mayHaveFailed(history, job, ended)) continue;
+        // A process can crash after taking a job and before starting its handler.
+        const mayHaveCrashed =
+          value.attempts >= CRASHES_MAX || value.attempts > job.attempts.length;
+        if (!mayHaveCrashed || isCalm(history, job.enqueues[0]!.began, ended))
+          yield `${job.label} failed with retries left`;
+      }
+    }
+  },
+
+  *'an atMostOnce job only starts again by force'(history) {
+    for (const job of listSingleRuns(history)) {
+      const last = Math.max(...job.attempts.map(({ number }) => number));
+      const repeated = job.attempts.filter((one) => one.settings.atMostOnce && one.number < last);
+      const forced = operationsOn(history, job, 'retry', 'restart').filter((one) => one.isForced);
+      if (repeated.length > forced.length) yield `${repeated.at(-1)!.label} wasn't the last`;
+    }
+  },
+
+  *"a waiter gets its own job's outcome"(history) {
+    for (const job of history.jobs) {
+      const sources = [job, ...listAbsorbers(history, job)];
+      const results = job.waits.filter(({ status }) => status === 'resolved');
+      if (!mayBeRecreated(history, job) && new Set(results.map(({ value }) => value)).size > 1)
+        yield `the waiters for ${job.label} got different results`;
+      for (const { value } of results)
+        if (!sources.some((source) => listResults(history, source).includes(value)))
+          yield `a waiter for ${job.label} got ${value}`;
+      for (const { code, began } of job.waits) {
+        const isCalmSince = isCalm(history, Math.min(began, job.enqueues[0]!.began), Infinity);
+        const isWrong =
+          (code === 'cancelled' && sources.every((one) => cancelsOf(history, one).length === 0)) ||
+          (code === 'job-failed' &&
+            isCalmSince &&
+            !sources.some((one) => mayHaveFailed(history, one, Infinity))) ||
+          (code === 'not-found' && isCalmSince && job.enqueues.length === 1);
+        if (isWrong) yield `a waiter for ${job.label} got the error ${code}`;
+      }
+    }
+  },
+
+  *"an effect's call is only repeated if that's allowed"(history) {
+    for (const effect of history.effects) {
+      if (new Set(effect.requests.map(({ key }) => key)).size > 1)
+        yield `${effect.id} changed its idempotency key`;
+      const requests = effect.requests.filter(({ isDeclined }) => !isDeclined);
+      let [first, used] = [requests[0]?.at ?? 0, 0];
+      for (const { at } of requests.slice(1)) {
+        if (at >= findEffectExpiry(history, effect, first)) first = at;
+        else if (effect.style === 'idempotent' && at < first + IDEMPOTENT_FOR_MS) continue;
+        else if (!(effect.permissions[used++]! < at)) yield `${effect.id} was called again`;
+      }
+    }
+  },
+
+  *"an effect's response is stored at most once, and is what its callers get"(history) {
+    for (const effect of history.effects) {
+      const stores = listCommits(history, 'store').filter((one) => one.effect === effect);
+      const responses: unknown[] = effect.responses.map(({ value }) => value);
+      for (const [at, { response, committed }] of stores.entries()) {
+        const isRepeated = stores.slice(0, at).some((one) => one.response === response);
+        if (isRepeated || (at > 0 && committed < findEffectExpiry(history, effect, 0)))
+          yield `${effect.id} was stored again`;
+        if (!responses.includes(response)) yield `${effect.id} stored ${response}`;
+      }
+      const results = effect.hasStore ? stores.map(({ response }) => response) : responses;
+      for (const { status, value } of effect.calls)
+        if (status === 'resolved' && !results.includes(value))
+          yield `${effect.id} returned ${value}`;
+    }
+  },
+
+  *'a transaction with an idempotency key commits once, and every caller gets its result'(history) {
+    for (const { key, call } of history.keyCalls) {
+      const commits = listCommits(history, 'key').filter((commit) => commit.key === key);
+      const expiryOf = (commit: (typeof commits)[number]) =>
+        Math.floor(commit.committed) + commit.call.settings.retention;
+      const [own, again] = commits.filter((commit) => commit.call === call);
+      if (again) yield `one call for ${key} committed twice`;
+      if (own && call.status === 'rejected') yield `${own.label} committed, but was rejected`;
+      if (
+        own &&
+        commits.slice(0, commits.indexOf(own)).some((one) => own.committed < expiryOf(one))
+      )
+        yield `${own.label} committed while ${key} was retained`;
+      const source = commits.find(({ label }) => label === call.value);
+      const isValid = own ? source === own : source && call.began < expiryOf(source) + 1;
+      if (call.status === 'resolved' && !isValid) yield `a call for ${key} returned ${call.value}`;
+    }
+  },
+
+  *'a scheduled run commits once, on time, and not while its schedule is paused'(history) {
+    const runs = listCommits(history, 'run');
+    const callsOf = (kind: string) =>
+      history.operations.filter((one) => one.kind === kind).map(({ call }) => call);
+    for (const run of runs) {
+      if (runs.find(({ id }) => id === run.id) !== run) yield `${run.label} committed again`;
+      if (callsOf('trigger').some(({ began }) => began < run.committed)) continue;
+      if (run.committed < run.scheduledAt) yield `${run.label} was early`;
+      for (const { status, began, ended } of callsOf('pause')) {
+        const isResumed = callsOf('resume').some(
+          (one) => one.ended > began && one.began < run.committed,
+        );
+        if (status === 'resolved' && ended < run.scheduledAt && !isResumed)
+          yield `${run.label} ran during a pause`;
+      }
+    }
+  },
+
+  *'a call only fails for a reason'(history) {
+    for (const { label, code, began } of history.calls) {
+      if (code === undefined || ORDINARY_ERRORS.includes(code)) continue;
+      const isFault = ['unavailable', 'deadline-exceeded', 'closed'].includes(code);
+      if (!isFault || isCalm(history, began, Infinity)) yield `${label} failed with ${code}`;
+    }
+  },
+
+  *'no job is lost'(history) {
+    const { failedAtEnd } = history;
+    if (!failedAtEnd) return;
+    const isAccountedFor = (job: Job) =>
+      listResults(history, job).length > 0 ||
+      cancelsOf(history, job).length > 0 ||
+      failedAtEnd.some((id) => id === job.id || job.id === undefined);
+    for (const job of history.jobs)
+      if (
+        findStoredBy(job) < Infinity &&
+        ![job, ...listAbsorbers(history, job)].some(isAccountedFor)
+      )
+        yield `${job.label} never completed, failed, or was cancelled`;
+  },
+};
+
+export function findViolation(history: History): Violation | undefined {
+  for (const [promise, check] of Object.entries(PROMISES))
+    for (const detail of check(history)) return { promise, detail };
+  return undefined;
+}
+
+/** Lists both orders of every two jobs that share an ordering key. */
+function listPairs(history: History): [Job, Job][] {
+  const jobs = listSingleRuns(history).filter(
+    (job) => job.orderingKey !== undefined && job.attempts.length > 0,
+  );
+  return jobs.flatMap((job) =>
+    jobs
+      .filter((one) => one !== job && one.name === job.name && one.orderingKey === job.orderingKey)
+      .map((other): [Job, Job] => [job, other]),
+  );
+}
+
+/** Whether the first job committed after the second, counting only the commits since this time. */
+function commitsAfter(history: History, [job, other]: [Job, Job], since: number): boolean {
+  const first = commitsOf(history, other).find(({ committed }) => committed > since);
+  return commitsOf(history, job).some(({ committed }) => first && committed > first.committed);
+}
+
+/** A listed ID only identifies a job if no other job has used that ID. */
+function isListed(history: History, job: Job, ids: readonly string[]): boolean {
+  return ids.includes(job.id!) && history.jobs.every((one) => one === job || one.id !== job.id);
+}
+
+/** The jobs that could stand in for this one, because their handlers only started after it was enqueued. */
+function listAbsorbers(history: History, job: Job): Job[] {
+  return twinsOf(history, job).filter(
+    (twin) =>
+      mayBeRecreated(history, twin) ||
+      twin.attempts.every(({ began }) => began > job.enqueues[0]!.began),
+  );
+}
+
+/** The results that the job may have. A handler that returns its result doesn't learn whether it was saved. */
+function listResults(history: History, job: Job): unknown[] {
+  const attempts =
+    job.script.end === 'return'
+      ? job.attempts.filter(({ finished }) => finished)
+      : completionsOf(history, job).map(({ attempt }) => attempt);
+  return attempts.map(({ label }) => label);
+}
+
+/** The earliest time at which an effect that was called at `since` may have been pruned. An unfinished job keeps its effects. */
+function findEffectExpiry(history: History, effect: Effect, since: number): number {
+  const responded = effect.responses.find(({ at }) => at >= since)?.at ?? Infinity;
+  const retention = Math.min(...effect.calls.map(({ settings }) => settings.retention));
+  const { job } = effect;
+  const ends = job && [
+    ...job.attempts.map(({ finished }) => finished ?? Infinity),
+    ...(cancelsOf(history, job).length > 0 ? [findEarliestExpiry(history, job)] : []),
+  ];
+  return Math.max(Math.floor(responded) + retention, ends ? Math.min(...ends) : 0);
+}

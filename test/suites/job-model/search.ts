@@ -1,0 +1,82 @@
+/** Runs random sequences until enough actions have taken effect, and shrinks the first one that breaks a promise. */
+import fc from 'fast-check';
+import { ACTIONS } from './actions.ts';
+import type { Database } from './databases.ts';
+import { type Outcome, runSequence, type Sequence, sequences } from './sequence.ts';
+
+export interface SearchOptions {
+  /** The seed of the first sequence. Each later sequence adds one to it. */
+  readonly seed: number;
+  readonly actions: number;
+  /** Shrinking stops after this many runs. */
+  readonly shrinksMax?: number;
+}
+
+export interface Findings {
+  sequences: number;
+  /** The actions that took effect. */
+  actions: number;
+  readonly generated: Record<string, number>;
+  /** Counts the actions that took effect, and what the handlers and the provider did. */
+  readonly counts: Record<string, number>;
+  failure?: { readonly promise: string; readonly steps: number; readonly text: string };
+}
+
+export async function search(database: Database, options: SearchOptions): Promise<Findings> {
+  const findings: Findings = { sequences: 0, actions: 0, generated: {}, counts: {} };
+  while (findings.actions < options.actions && !findings.failure) {
+    const seed = options.seed + findings.sequences++;
+    const { first, smallest } = await check(database, { ...options, seed });
+    for (const { action } of first.sequence.steps)
+      findings.generated[action] = (findings.generated[action] ?? 0) + 1;
+    for (const [kind, count] of Object.entries(first.counts)) {
+      findings.counts[kind] = (findings.counts[kind] ?? 0) + count;
+      if (kind in ACTIONS) findings.actions += count;
+    }
+    if (smallest) findings.failure = describeFailure(smallest, seed);
+  }
+  return findings;
+}
+
+type Run = Outcome & { readonly sequence: Sequence };
+
+/** Runs one sequence. If it fails, a shorter one only counts if it breaks the same promise. */
+async function check(
+  database: Database,
+  { seed, shrinksMax = 1_500 }: SearchOptions,
+): Promise<{ first: Run; smallest: Run | undefined }> {
+  let first: Run | undefined;
+  let smallest: Run | undefined;
+  let runs = 0;
+  const property = fc.asyncProperty(sequences, async (sequence) => {
+    if (runs++ > shrinksMax) return true;
+    const run = { ...(await runSequence(database, sequence).catch(toOutcome)), sequence };
+    first ??= run;
+    if (!run.violation || run.violation.promise !== first.violation?.promise) return true;
+    smallest = run;
+    return false;
+  });
+  await fc.check(property, { seed, numRuns: 1, unbiased: true });
+  return { first: first!, smallest };
+}
+
+function toOutcome(error: Error): Outcome {
+  const violation = { promise: 'the sequence runs to its end', detail: error.stack! };
+  return { violation, lines: [], counts: {} };
+}
+
+function describeFailure(
+  { violation, sequence, lines }: Run,
+  seed: number,
+): NonNullable<Findings['failure']> {
+  const { promise, detail } = violation!;
+  const steps = sequence.steps.map(({ action, on }) => `${action} (${on})`);
+  const text = [
+    `Broken promise: ${promise}. Here, ${detail}.`,
+    `Seed: ${seed}`,
+    `Settings: ${JSON.stringify(sequence.settings)}`,
+    `Actions: ${steps.join(', ')}`,
+    ...lines,
+  ].join('\n');
+  return { promise, steps: steps.length, text };
+}

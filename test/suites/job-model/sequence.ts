@@ -1,0 +1,229 @@
+/** Generates a sequence of actions, runs it, and then waits for everything to settle. */
+import fc from 'fast-check';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import {
+  ACTIONS,
+  type Context,
+  get,
+  letTimePass,
+  resolveEffect,
+  resume,
+  skipAhead,
+  type Topic,
+} from './actions.ts';
+import { startReplica } from './application.ts';
+import type { Database } from './databases.ts';
+import type { Settings } from './history.ts';
+import * as inputs from './inputs.ts';
+import { findViolation, type Violation } from './promises.ts';
+import { START_MS } from './simulation.ts';
+import { REPLICA_NAMES, type ReplicaName, World } from './world.ts';
+
+export interface Step {
+  readonly action: string;
+  readonly on: ReplicaName;
+  readonly input: unknown;
+  /** How long to run before the next action starts. A short gap makes the two overlap. */
+  readonly gapMs: number;
+  /** Decides how long each message takes during that gap. */
+  readonly seed: number;
+}
+
+export interface Sequence {
+  readonly settings: Settings;
+  readonly steps: readonly Step[];
+}
+
+export interface Outcome {
+  readonly violation: Violation | undefined;
+  readonly lines: readonly string[];
+  readonly counts: Readonly<Record<string, number>>;
+}
+
+const USUAL: inputs.Mix = { orderingKey: 50, sharedId: 15, sync: 20, effect: 15, giveUp: 10 };
+/**
+ * If every sequence had a bit of everything, few would get deep into anything. So each sequence has
+ * a theme, which multiplies the weights of some topics and changes the mix of jobs.
+ */
+const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.Mix> })[] = [
+  { schedule: 0 },
+  { schedule: 0, fault: 0, time: 0 },
+  { schedule: 4, effect: 0 },
+  {
+    schedule: 0,
+    effect: 0,
+    wait: 0,
+    operate: 0,
+    fault: 0,
+    retry: 2,
+    mix: { orderingKey: 95, sync: 0, effect: 0, giveUp: 60 },
+  },
+  {
+    schedule: 0,
+    effect: 0,
+    retry: 0,
+    wait: 4,
+    fault: 2,
+    time: 2,
+    mix: { sharedId: 50, effect: 0 },
+  },
+  { schedule: 0, effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
+  { schedule: 0, effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
+];
+const STEPS_MAX = 60;
+/** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
+const ROUNDS_MAX = 150;
+const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
+
+export const sequences: fc.Arbitrary<Sequence> = fc.record({
+  settings: inputs.settings,
+  steps: fc.oneof(
+    ...THEMES.map((theme) => {
+      const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
+        weight: weight * (theme[topic] ?? 1),
+        arbitrary: fc.record({
+          action: fc.constant(name),
+          on: fc.constantFrom(...REPLICA_NAMES),
+          input: input({ ...USUAL, ...theme.mix }),
+          gapMs: fc.constantFrom(1_200, 100, 100, 20, 20, 5, 0),
+          seed: fc.noShrink(fc.nat()),
+        }),
+      }));
+      return fc.array(fc.oneof(...steps), { maxLength: STEPS_MAX, size: 'max' });
+    }),
+  ),
+});
+
+export async function runSequence(
+  database: Database,
+  { settings, steps }: Sequence,
+): Promise<Outcome> {
+  const hasSchedule = steps.some(({ action }) => ACTIONS[action]!.topic === 'schedule');
+  const world = new World(database, { hasSchedule });
+  await database.clear();
+  const uninstall = world.network.install();
+  try {
+    for (const name of REPLICA_NAMES) await startReplica(world, name, settings);
+    for (const step of steps) await takeStep(world, step);
+    const violation = await settle(world);
+    return { violation, lines: [...world.history.lines], counts: { ...world.counts } };
+  } finally {
+    await shutDown(world).finally(uninstall);
+  }
+}
+
+async function takeStep(world: World, { action, on, input, gapMs, seed }: Step): Promise<void> {
+  await restartCrashed(world);
+  const replica = world.replicas.get(on)!;
+  const { topic, run } = ACTIONS[action]!;
+  world.simulation.random = seededRandom(seed);
+  if (topic === 'time' || !replica.process.isFrozen)
+    await run({ world, replica, count: () => world.count(action) }, input as never);
+  await world.simulation.run(gapMs);
+}
+
+async function restartCrashed(world: World): Promise<void> {
+  for (const { name, process, settings } of world.replicas.values())
+    if (process.frozenUntilMs === Infinity) await startReplica(world, name, settings);
+}
+
+/** Stops the faults, and plays an operator who resolves every effect that's in doubt. */
+async function settle(world: World): Promise<Violation | undefined> {
+  const { history, simulation } = world;
+  await stopFaults(world);
+  const context = { world, replica: world.replicas.get('api')!, count() {} };
+  let stuck: string[] = [];
+  for (let round = 0; round < ROUNDS_MAX; round++) {
+    await simulation.run(250);
+    const violation = round % 8 === 0 ? findViolation(history) : undefined;
+    if (violation) return violation;
+    const calls = [...world.pending].filter(([, process]) => process.frozenUntilMs < Infinity);
+    const jobs = (await finish(world, context.replica.holdfast.jobs.list({ limit: 500 }))).items;
+    const open = jobs.filter(({ state }) => UNSETTLED.includes(state));
+    stuck = [
+      ...calls.map(([{ label }]) => label),
+      ...open.map(({ id, state }) => `${id} is ${state}`),
+    ];
+    if (stuck.length === 0) return await checkAtEnd(context, jobs);
+    await help(context, open);
+  }
+  const promise = 'once the faults stop, every job settles and every call returns';
+  return findViolation(history) ?? { promise, detail: stuck.join(', ') };
+}
+
+async function stopFaults(world: World): Promise<void> {
+  const processes = world.everStarted.map(({ process }) => process);
+  await world.simulation.run(250);
+  for (const process of processes) process.traps = [];
+  await restartCrashed(world);
+  // A long freeze should outlast a sweep.
+  if (
+    processes.some(({ frozenUntilMs: ms }) => ms < Infinity && ms > world.simulation.nowMs + 60_000)
+  ) {
+    await letTimePass(world, 4_000);
+    await skipAhead(world, 2 * inputs.MINUTE_MS);
+    await letTimePass(world, 2_000);
+  }
+  world.history.note('the faults stop');
+  for (const process of processes) {
+    if (process.frozenUntilMs < Infinity) process.frozenUntilMs = 0;
+    process.offlineUntilMs = 0;
+    process.slowUntilMs = 0;
+  }
+  if (world.hasSchedule) resume({ world, replica: world.replicas.get('api')!, count() {} });
+}
+
+type Listed = {
+  readonly id: string;
+  readonly state: string;
+  readonly effect: string | undefined;
+  readonly dueAtMs: number | undefined;
+};
+
+/** Does what the open jobs are waiting for: it resolves their effects, and lets time pass. */
+async function help(context: Context, open: readonly Listed[]): Promise<void> {
+  const { world } = context;
+  for (const effect of world.history.effects)
+    if (open.some((job) => job.effect === effect.id))
+      void resolveEffect(context, effect, (actions) => actions.find((one) => one === 'response'));
+  const dueMs = Math.max(
+    ...open.map(({ dueAtMs = 0 }) => dueAtMs - START_MS - world.simulation.nowMs),
+  );
+  if (dueMs > 30_000 && open.every(({ state }) => state === 'delayed'))
+    await skipAhead(world, dueMs);
+  else await letTimePass(world, 2_000);
+}
+
+async function checkAtEnd(
+  context: Context,
+  listed: readonly Listed[],
+): Promise<Violation | undefined> {
+  const { world } = context;
+  const { history } = world;
+  history.failedAtEnd = listed.filter(({ state }) => state === 'failed').map(({ id }) => id);
+  const unusual = listed.filter(({ state }) => state !== 'completed').map(({ id }) => id);
+  const jobs = history.jobs.filter(({ id }) => unusual.includes(id!));
+  await finish(world, Promise.all(jobs.map((job) => get(context, job))));
+  await world.readRows({ isForced: true });
+  return findViolation(history);
+}
+
+/** Runs the simulation until the promise has settled. */
+async function finish<T>({ simulation }: World, promise: Promise<T>, stepMs = 10): Promise<T> {
+  let isSettled = false;
+  const settled = promise.finally(() => (isSettled = true));
+  settled.catch(() => {});
+  for (let steps = 0; !isSettled; steps++) {
+    if (steps === 10_000) throw new Error("A call didn't settle, although the faults had stopped.");
+    await simulation.run(stepMs);
+  }
+  return await settled;
+}
+
+/** Closes every replica without a database, since only its memory and connections still matter. */
+async function shutDown(world: World): Promise<void> {
+  await world.simulation.skip(0);
+  for (const { process } of world.everStarted)
+    Object.assign(process, { frozenUntilMs: 0, offlineUntilMs: Infinity });
+  await finish(world, Promise.all(world.everStarted.map(({ holdfast }) => holdfast.close())), 100);
+}

@@ -1,0 +1,122 @@
+/**
+ * Simulated time, and the processes that live in it. Timers, requests, and responses are all events
+ * in one queue. Only one event runs at a time, so the seed alone decides how they interleave.
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+
+/** The date on which every sequence starts, ten seconds before a full hour. */
+export const START_MS: number = Date.UTC(2001, 0, 1) - 10_000;
+
+export interface Event {
+  readonly atMs: number;
+  /** The process that has to be running. A request has none, because it arrives even if its sender has crashed. */
+  readonly owner?: Process | undefined;
+  /** Marks the messages of a lease renewal, which an open transaction may be waiting for. */
+  readonly renews?: Process | undefined;
+  run(): unknown;
+}
+
+/** A fault that strikes at one of a process's next writes. */
+export interface Trap {
+  writesLeft: number;
+  readonly loses?: 'request' | 'response';
+  spring(): void;
+}
+
+export class Simulation {
+  nowMs = 0;
+  random: Random = seededRandom(0);
+  readonly events: Set<Event> = new Set();
+
+  /** Returns a function that cancels the event. */
+  add(event: Event): () => void {
+    this.events.add(event);
+    return () => this.events.delete(event);
+  }
+
+  /** Runs the events that come due within this time. */
+  async run(ms: number): Promise<void> {
+    const untilMs = this.nowMs + ms;
+    await waitUntilQuiet();
+    for (let event = this.#findNext(untilMs); event; event = this.#findNext(untilMs)) {
+      this.nowMs = Math.max(this.nowMs, findTime(event));
+      this.events.delete(event);
+      await event.run();
+      await waitUntilQuiet();
+    }
+    this.nowMs = untilMs;
+  }
+
+  /**
+   * Skips ahead as if every process had been paused. Requests that are on their way arrive first,
+   * because a network can delay a message by seconds, but not by a month.
+   */
+  async skip(ms: number): Promise<void> {
+    for (const event of [...this.events])
+      if (!event.owner && this.events.delete(event)) await event.run();
+    this.nowMs += ms;
+  }
+
+  #findNext(untilMs: number): Event | undefined {
+    let next: Event | undefined;
+    for (const event of this.events) if (!next || findTime(event) < findTime(next)) next = event;
+    return next && findTime(next) <= untilMs ? next : undefined;
+  }
+}
+
+/** One run of a program. It's also that program's clock. */
+export class Process implements Clock {
+  readonly simulation: Simulation;
+  /** A process that has crashed is frozen forever. */
+  frozenUntilMs = 0;
+  offlineUntilMs = 0;
+  slowUntilMs = 0;
+  traps: Trap[] = [];
+
+  constructor(simulation: Simulation) {
+    this.simulation = simulation;
+  }
+
+  get isFrozen(): boolean {
+    return this.frozenUntilMs > this.now();
+  }
+
+  /** When a message that's sent now arrives. */
+  findArrival(): number {
+    const { random, nowMs } = this.simulation;
+    if (nowMs < this.slowUntilMs) return nowMs + random.integer(1, 1_200);
+    return nowMs + random.integer(1, random.chance(0.1) ? 40 : 4);
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.wakeAt(this.now() + ms, resolve));
+  }
+
+  now(): number {
+    return this.simulation.nowMs;
+  }
+
+  wall(): number {
+    return START_MS + this.now();
+  }
+
+  uptime(): number {
+    return this.now();
+  }
+
+  wakeAt(atMs: number, wake: () => void): () => void {
+    return this.simulation.add({ atMs: Math.ceil(atMs), owner: this, run: () => void wake() });
+  }
+}
+
+function findTime({ atMs, owner }: Event): number {
+  return Math.max(atMs, owner?.frozenUntilMs ?? 0);
+}
+
+/** Resolves once all code is waiting for another event. */
+async function waitUntilQuiet(): Promise<void> {
+  do await nextTurn();
+  while (process.getActiveResourcesInfo().includes('Immediate'));
+}
