@@ -6,7 +6,17 @@ import {
   NonRetryableError,
   type Job as RunningJob,
 } from '../../../packages/holdfast/src/index.ts';
-import type { Attempt, Call, Effect, EffectPlan, Job, JobWrite, Settings, Step, Write } from './history.ts';
+import type {
+  Attempt,
+  Call,
+  Effect,
+  EffectPlan,
+  Job,
+  JobWrite,
+  Settings,
+  Step,
+  Write,
+} from './history.ts';
 import { IDEMPOTENT_FOR_MS } from './promises.ts';
 import { Process, START_MS } from './simulation.ts';
 import type { Replica, ReplicaName, World } from './world.ts';
@@ -18,7 +28,11 @@ const SNOOZE_MS = 3_000;
 const SLEEP_MS = 2_500;
 const EFFECT_TIMEOUT_MS = 2_000;
 
-export async function startReplica(world: World, name: ReplicaName, settings: Settings): Promise<void> {
+export async function startReplica(
+  world: World,
+  name: ReplicaName,
+  settings: Settings,
+): Promise<void> {
   const process = new Process(world.simulation);
   world.network.starting.add(process);
   const holdfast = await world.database.client.guard({

@@ -43,7 +43,7 @@ type Run = Outcome & { readonly sequence: Sequence };
 /** Runs one sequence. If it fails, a shorter one only counts if it breaks the same promise. */
 async function check(
   database: Database,
-  { seed, shrinksMax = 1_500 }: SearchOptions,
+  { seed, shrinksMax = 400 }: SearchOptions,
 ): Promise<{ first: Run; smallest: Run | undefined }> {
   let first: Run | undefined;
   let smallest: Run | undefined;

@@ -15,6 +15,7 @@ import { startReplica } from './application.ts';
 import type { Database } from './databases.ts';
 import type { Settings } from './history.ts';
 import * as inputs from './inputs.ts';
+import { LongList } from './long-list.ts';
 import { findViolation, type Violation } from './promises.ts';
 import { START_MS } from './simulation.ts';
 import { REPLICA_NAMES, type ReplicaName, World } from './world.ts';
@@ -70,13 +71,12 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
   { schedule: 0, effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
   { schedule: 0, effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
 ];
-const STEPS_MAX = 60;
+const STEPS = 64;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
 const ROUNDS_MAX = 150;
 const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
 
 export const sequences: fc.Arbitrary<Sequence> = fc.record({
-  settings: inputs.settings,
   steps: fc.oneof(
     ...THEMES.map((theme) => {
       const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
@@ -85,13 +85,14 @@ export const sequences: fc.Arbitrary<Sequence> = fc.record({
           action: fc.constant(name),
           on: fc.constantFrom(...REPLICA_NAMES),
           input: input({ ...USUAL, ...theme.mix }),
-          gapMs: fc.constantFrom(1_200, 100, 100, 20, 20, 5, 0),
+          gapMs: fc.constantFrom(1_200, 200, 100, 50, 20, 20, 5, 0),
           seed: fc.noShrink(fc.nat()),
         }),
       }));
-      return fc.array(fc.oneof(...steps), { maxLength: STEPS_MAX, size: 'max' });
+      return new LongList(fc.oneof(...steps), STEPS);
     }),
   ),
+  settings: inputs.settings,
 });
 
 export async function runSequence(

@@ -1,9 +1,14 @@
 /** The three replicas that a sequence runs on, and the bookkeeping that turns what they do into a history. */
-import { type DatabaseSchedule, type Holdfast, HoldfastError, type JobHandle } from '../../../packages/holdfast/src/index.ts';
+import {
+  type DatabaseSchedule,
+  type Holdfast,
+  HoldfastError,
+  type JobHandle,
+} from '../../../packages/holdfast/src/index.ts';
 import type { Database } from './databases.ts';
 import { type Call, History, type Job, type Settings, type Write } from './history.ts';
 import { Network } from './network.ts';
-import { Process, Simulation } from './simulation.ts';
+import { type Process, Simulation } from './simulation.ts';
 
 export interface Replica {
   readonly name: ReplicaName;

@@ -1,0 +1,89 @@
+/** The controls: real bugs that Holdfast once had, as patches to its source code. */
+import { readFileSync } from 'node:fs';
+import type { DatabaseName } from '../../../suites/job-model/databases.ts';
+
+interface Bug {
+  readonly database: DatabaseName;
+  /** The promise that the model has to report as broken. */
+  readonly breaks: string;
+  /** Each patch replaces one piece of text in a file under `src/jobs/`. */
+  readonly patches: readonly (readonly [file: string, before: string, after: string])[];
+}
+
+export const BUGS = {
+  'bulk retry guesses whether a job was overtaken': {
+    database: 'sqlite',
+    breaks: 'an older job never runs after a newer one, unless an operator asks for that',
+    patches: [
+      [
+        'operator/jobs.ts',
+        'options.includeOrdered ? await requeueInOrder(tables, ordered, limits) : 0',
+        'await requeueInOrder(tables, ordered, limits, !options.includeOrdered)',
+      ],
+      [
+        'operator/ordering-keys.ts',
+        'limits: Limits,\n): Promise<number> {',
+        'limits: Limits, guesses: boolean): Promise<number> {',
+      ],
+      [
+        'operator/ordering-keys.ts',
+        'for (const round of splitIntoRounds(jobs))',
+        `const parts = jobs.flatMap(({ ordering_hash: hash }) => [
+          { where: { ...whereHolder(hash), check_at: null, attempts: { atLeast: 1 } } },
+          { ...firstInLine(hash, 'completed', 1), isDescending: true },
+        ]);
+        const [latest] = guesses && jobs[0] ? await tables.run([union('jobs', PLACE, parts)], limits) : [[]];
+        const isOvertaken = (job) =>
+          latest.some((one) => one.ordering_hash === job.ordering_hash && comparePlaces(one, job) > 0);
+        for (const round of splitIntoRounds(jobs.filter((job) => !isOvertaken(job))))`,
+      ],
+    ],
+  },
+  'a waiter enqueues its job again if the row is missing': {
+    database: 'sqlite',
+    breaks: 'a job completes at most once for each accepted enqueue',
+    patches: [
+      [
+        'worker/enqueue-and-wait.ts',
+        'job = await abortable(enqueue(), signal);',
+        `do job = await abortable(enqueue(), signal);
+        while (!(await awaitOutcome(worker, job, { waitMs: limits.waitMs, signal })));`,
+      ],
+    ],
+  },
+  "bulk retry requeues all of a key's jobs in one statement": {
+    database: 'mongodb',
+    breaks: 'jobs that are retried together keep their order',
+    patches: [['operator/ordering-keys.ts', 'counts.get(ordering_hash) ?? 0', '0']],
+  },
+  'any change of checkpoint resets the retries': {
+    database: 'sqlite',
+    breaks: 'a failing job eventually fails',
+    patches: [
+      [
+        'worker/progress.ts',
+        'if (checkpoint === row.checkpoint) return {};',
+        'return checkpoint === row.checkpoint ? {} : { checkpoint, ...PROGRESS };',
+      ],
+    ],
+  },
+} satisfies Record<string, Bug>;
+
+export type BugName = keyof typeof BUGS;
+
+const JOBS = new URL('../../../../packages/holdfast/src/jobs/', import.meta.url);
+
+/** Returns the patched source code by file URL. Throws if a patch no longer applies. */
+export function patchSources(name: BugName): Map<string, string> {
+  const sources = new Map<string, string>();
+  for (const [file, before, after] of (BUGS[name] as Bug).patches) {
+    const url = new URL(file, JOBS);
+    const parts = (sources.get(url.href) ?? readFileSync(url, 'utf8')).split(before);
+    if (parts.length !== 2)
+      throw new Error(
+        `The control "${name}" needs an update, because ${file} should contain this exactly once: ${before}`,
+      );
+    sources.set(url.href, parts.join(after));
+  }
+  return sources;
+}

@@ -1,0 +1,19 @@
+/** Runs one search in its own process, so that a control can load Holdfast with a bug. */
+import { register } from 'node:module';
+import type { DatabaseName } from '../../../suites/job-model/databases.ts';
+import type { SearchOptions } from '../../../suites/job-model/search.ts';
+import { type BugName, patchSources } from './bugs.ts';
+
+export interface Task extends SearchOptions {
+  readonly database: DatabaseName;
+  readonly bug?: BugName;
+}
+
+const task: Task = JSON.parse(process.argv[2]!);
+if (task.bug) register('./hooks.mjs', import.meta.url, { data: patchSources(task.bug) });
+const { startDatabase } = await import('../../../suites/job-model/databases.ts');
+const { search } = await import('../../../suites/job-model/search.ts');
+
+const database = await startDatabase(task.database);
+const findings = await search(database, task).finally(() => database.close());
+process.send!(findings, () => process.exit(0));
