@@ -24,7 +24,9 @@ export type Topic =
   | 'enqueue'
   | 'wait'
   | 'operate'
-  | 'retry'
+  | 'retryFailed'
+  | 'includeOrdered'
+  | 'slow'
   | 'effect'
   | 'schedule'
   | 'fault'
@@ -140,11 +142,11 @@ export const ACTIONS: Record<string, Action> = {
     );
   }),
 
-  retryFailed: action(['retry', 2], typeName, (context, name) =>
+  retryFailed: action(['retryFailed', 2], typeName, (context, name) =>
     retryFailed(context, { name }, false),
   ),
 
-  'retryFailed with includeOrdered': action(['retry', 2], typeName, (context, name) =>
+  'retryFailed with includeOrdered': action(['includeOrdered', 2], typeName, (context, name) =>
     retryFailed(context, { name }, true),
   ),
 
@@ -252,7 +254,7 @@ export const ACTIONS: Record<string, Action> = {
     },
   ),
 
-  'slow down': action(['retry', 2], none, ({ world, replica, count }) => {
+  'slow down': action(['slow', 2], none, ({ world, replica, count }) => {
     replica.process.slowUntilMs = replica.process.now() + 6_000;
     world.noteTrouble(`${replica.name} has a slow network for 6 s`, 8_000);
     count();
@@ -435,7 +437,8 @@ async function enqueueInTransaction(
       const { ids } = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx });
       for (const [at, job] of jobs.entries()) job.id = ids[at];
       await world.write(tx, write, undefined);
-      if (staysOpen)
+      // MongoDB's driver may run this callback again.
+      if (staysOpen && world.isFirstTime(label))
         await new Promise<void>((resolve) => {
           const run = () => Promise.all([resolve(), call.done]);
           simulation.add({ atMs: simulation.nowMs + simulation.random.integer(1, 200), run });

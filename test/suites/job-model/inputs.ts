@@ -52,6 +52,7 @@ export interface Mix {
   readonly sync: number;
   readonly effect: number;
   readonly giveUp: number;
+  readonly startsOver: number;
 }
 
 export function job(mix: Mix): fc.Arbitrary<JobInput> {
@@ -76,8 +77,8 @@ export function job(mix: Mix): fc.Arbitrary<JobInput> {
     when: sometimes(12, fc.oneof(fc.record({ delay: ms }), fc.record({ runAt: ms }))),
     script: fc.record({
       steps: fc.array(step, { maxLength: 4 }),
-      end: fc.constantFrom(...Array(7).fill('complete'), 'return', 'always throw'),
-      startsOver: chance(25),
+      end: fc.constantFrom(...Array(5).fill('complete'), 'return', 'always throw'),
+      startsOver: chance(mix.startsOver),
     }),
   });
 }

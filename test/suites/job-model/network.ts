@@ -77,6 +77,7 @@ export class Network {
         },
       });
     const runRowByRow: Run = async (statements) => {
+      if (classify(statements) === 'renewal') return await runOnce(statements);
       const results = [];
       for (const statement of statements) {
         const parts = [];

@@ -41,35 +41,24 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-const USUAL: inputs.Mix = { orderingKey: 50, sharedId: 15, sync: 20, effect: 15, giveUp: 10 };
+const USUAL: inputs.Mix = { orderingKey: 50, sharedId: 15, sync: 20, effect: 15, giveUp: 10, startsOver: 25 };
+const ONLY_FAILURES = {
+  ...{ effect: 0, wait: 0, operate: 0, fault: 0 },
+  mix: { orderingKey: 95, sync: 0, effect: 0, giveUp: 60 },
+};
 /**
  * If every sequence had a bit of everything, few would get deep into anything. So each sequence has
  * a theme, which multiplies the weights of some topics and changes the mix of jobs.
  */
 const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.Mix> })[] = [
-  { schedule: 0 },
-  { schedule: 0, fault: 0, time: 0 },
-  { schedule: 4, effect: 0 },
-  {
-    schedule: 0,
-    effect: 0,
-    wait: 0,
-    operate: 0,
-    fault: 0,
-    retry: 2,
-    mix: { orderingKey: 95, sync: 0, effect: 0, giveUp: 60 },
-  },
-  {
-    schedule: 0,
-    effect: 0,
-    retry: 0,
-    wait: 4,
-    fault: 2,
-    time: 2,
-    mix: { sharedId: 50, effect: 0 },
-  },
-  { schedule: 0, effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
-  { schedule: 0, effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
+  {},
+  { fault: 0, slow: 0, time: 0, mix: { startsOver: 60 } },
+  { schedule: 3, effect: 0 },
+  { ...ONLY_FAILURES, retryFailed: 2, includeOrdered: 0, slow: 0 },
+  { ...ONLY_FAILURES, retryFailed: 0, includeOrdered: 2, slow: 2, time: 0.5 },
+  { effect: 0, wait: 4, fault: 2, time: 2, mix: { sharedId: 50, effect: 0 } },
+  { effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
+  { effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
 ];
 const STEPS = 64;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
@@ -80,7 +69,7 @@ export const sequences: fc.Arbitrary<Sequence> = fc.record({
   steps: fc.oneof(
     ...THEMES.map((theme) => {
       const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
-        weight: weight * (theme[topic] ?? 1),
+        weight: weight * ({ schedule: 0, ...theme }[topic] ?? 1),
         arbitrary: fc.record({
           action: fc.constant(name),
           on: fc.constantFrom(...REPLICA_NAMES),

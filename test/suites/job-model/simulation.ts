@@ -9,6 +9,8 @@ import { type Random, seededRandom } from '../../../packages/holdfast/src/base/r
 /** The date on which every sequence starts, ten seconds before a full hour. */
 export const START_MS: number = Date.UTC(2001, 0, 1) - 10_000;
 
+const HANG_MS = 120_000;
+
 export interface Event {
   readonly atMs: number;
   /** The process that has to be running. A request has none, because it arrives even if its sender has crashed. */
@@ -43,7 +45,7 @@ export class Simulation {
     for (let event = this.#findNext(untilMs); event; event = this.#findNext(untilMs)) {
       this.nowMs = Math.max(this.nowMs, findTime(event));
       this.events.delete(event);
-      await event.run();
+      await runEvent(event);
       await waitUntilQuiet();
     }
     this.nowMs = untilMs;
@@ -55,7 +57,7 @@ export class Simulation {
    */
   async skip(ms: number): Promise<void> {
     for (const event of [...this.events])
-      if (!event.owner && this.events.delete(event)) await event.run();
+      if (!event.owner && this.events.delete(event)) await runEvent(event);
     this.nowMs += ms;
   }
 
@@ -113,6 +115,17 @@ export class Process implements Clock {
 
 function findTime({ atMs, owner }: Event): number {
   return Math.max(atMs, owner?.frozenUntilMs ?? 0);
+}
+
+/** An event that waits for a later one would hang the simulation, so it fails instead. */
+async function runEvent(event: Event): Promise<void> {
+  const running = event.run();
+  if (!running) return;
+  let timer: NodeJS.Timeout | undefined;
+  const hang = new Promise((_, reject) => {
+    timer = setTimeout(() => reject(new Error("An event didn't finish.")), HANG_MS);
+  });
+  await Promise.race([running, hang]).finally(() => clearTimeout(timer));
 }
 
 /** Resolves once all code is waiting for another event. */
