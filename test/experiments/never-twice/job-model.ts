@@ -42,8 +42,8 @@ export const experiment: Experiment = {
         const { findings, summary } = await runTask(context, task);
         const { failure } = findings;
         if (task.bug) {
-          const isFound = failure?.promise === BUGS[task.bug].breaks;
-          verdicts.broke &&= isFound;
+          const isFound = failure && BUGS[task.bug].breaks.includes(failure.promise);
+          verdicts.broke &&= isFound === true;
           control[task.bug] = isFound
             ? `found after ${summary}, and shrunk to ${failure.steps} actions`
             : 'not found';

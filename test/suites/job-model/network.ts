@@ -19,19 +19,24 @@ interface Message<T> {
   perform(isLost: boolean): Promise<T>;
 }
 
+interface NetworkOptions {
+  readonly hasOneWriter: boolean;
+  afterTransaction(): Promise<void>;
+}
+
 const WRITES: readonly string[] = ['insert', 'put', 'update', 'delete'];
 
 export class Network {
   /** Processes that are still starting. They talk to the database directly. */
   readonly starting: Set<Process> = new Set();
   readonly #simulation: Simulation;
-  readonly #afterTransaction: () => Promise<void>;
+  readonly #options: NetworkOptions;
   /** The transaction that's open, and the renewals that were sent alongside it. */
   #open: { readonly process: Process; readonly renewals: unknown[] } | undefined;
 
-  constructor(simulation: Simulation, afterTransaction: () => Promise<void>) {
+  constructor(simulation: Simulation, options: NetworkOptions) {
     this.#simulation = simulation;
-    this.#afterTransaction = afterTransaction;
+    this.#options = options;
   }
 
   /** Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes this. */
@@ -126,7 +131,6 @@ export class Network {
     const perform = async (isLost: boolean) => {
       const renewals: unknown[] = [];
       const result = await run(async () => {
-        // Before a handler's callback starts, Holdfast may wait for a renewal.
         this.#open = { process, renewals };
         const { events } = this.#simulation;
         for (const event of [...events])
@@ -137,7 +141,7 @@ export class Network {
       });
       this.#open = undefined;
       await Promise.all(renewals);
-      await this.#afterTransaction();
+      await this.#options.afterTransaction();
       return result;
     };
     return this.#send(process, { kind: 'transaction', perform });
@@ -146,7 +150,8 @@ export class Network {
   /** Schedules a request, which then schedules its response. */
   #send<T>(process: Process, { kind, perform }: Message<T>): Promise<T> {
     if (this.starting.has(process)) return perform(false);
-    const renews = kind === 'renewal' ? process : undefined;
+    // Inside a transaction, Holdfast may wait for a renewal, unless the transaction would block it.
+    const renews = kind === 'renewal' && !this.#options.hasOneWriter ? process : undefined;
     const schedule = (owner: Process | undefined, run: () => unknown): void => {
       if (renews && renews === this.#open?.process) this.#open.renewals.push(run());
       else this.#simulation.add({ atMs: process.findArrival(), owner, renews, run });

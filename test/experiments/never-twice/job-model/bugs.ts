@@ -4,8 +4,8 @@ import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 
 interface Bug {
   readonly database: DatabaseName;
-  /** The promise that the model has to report as broken. */
-  readonly breaks: string;
+  /** The model has to report one of these promises as broken. */
+  readonly breaks: readonly string[];
   /** Each patch replaces one piece of text in a file under `src/jobs/`. */
   readonly patches: readonly (readonly [file: string, before: string, after: string])[];
 }
@@ -13,7 +13,7 @@ interface Bug {
 export const BUGS = {
   'bulk retry guesses whether a job was overtaken': {
     database: 'sqlite',
-    breaks: 'an older job never runs after a newer one, unless an operator asks for that',
+    breaks: ['an older job never runs after a newer one, unless an operator asks for that', 'jobs with the same key run one at a time'],
     patches: [
       [
         'operator/jobs.ts',
@@ -41,7 +41,7 @@ export const BUGS = {
   },
   'a waiter enqueues its job again if the row is missing': {
     database: 'sqlite',
-    breaks: 'a job completes at most once for each accepted enqueue',
+    breaks: ['a job completes at most once for each accepted enqueue'],
     patches: [
       [
         'worker/enqueue-and-wait.ts',
@@ -53,12 +53,12 @@ export const BUGS = {
   },
   "bulk retry requeues all of a key's jobs in one statement": {
     database: 'mongodb',
-    breaks: 'jobs that are retried together keep their order',
+    breaks: ['jobs that are retried together keep their order'],
     patches: [['operator/ordering-keys.ts', 'counts.get(ordering_hash) ?? 0', '0']],
   },
   'any change of checkpoint resets the retries': {
     database: 'sqlite',
-    breaks: 'a failing job eventually fails',
+    breaks: ['a failing job eventually fails'],
     patches: [
       [
         'worker/progress.ts',

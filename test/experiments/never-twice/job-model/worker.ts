@@ -1,4 +1,5 @@
 /** Runs one search in its own process, so that a control can load Holdfast with a bug. */
+import { existsSync, statfsSync } from 'node:fs';
 import { register } from 'node:module';
 import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 import type { SearchOptions } from '../../../suites/job-model/search.ts';
@@ -9,10 +10,17 @@ export interface Task extends SearchOptions {
   readonly bug?: BugName;
 }
 
+const MEMORY = '/dev/shm';
+const MEMORY_BYTES_MIN = 4 * 2 ** 30;
+
 const task: Task = JSON.parse(process.argv[2]!);
 if (task.bug) register('./hooks.mjs', import.meta.url, { data: patchSources(task.bug) });
 const { startDatabase } = await import('../../../suites/job-model/databases.ts');
 const { search } = await import('../../../suites/job-model/search.ts');
+
+// Durability isn't under test, and syncing a disk would take most of the time.
+const memory = existsSync(MEMORY) ? statfsSync(MEMORY) : undefined;
+if (memory && memory.bavail * memory.bsize > MEMORY_BYTES_MIN) process.env.TMPDIR = MEMORY;
 
 const database = await startDatabase(task.database);
 const findings = await search(database, task).finally(() => database.close());
