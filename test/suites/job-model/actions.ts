@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import type { EnqueueOptions, JobFilter } from '../../../packages/holdfast/src/index.ts';
+import type { EnqueueOptions } from '../../../packages/holdfast/src/index.ts';
 import { addResponse, describeEffect, findEffect, SCHEDULE, startReplica } from './application.ts';
 import { completionsOf } from './facts.ts';
 import type { Call, Effect, Enqueue, Job, Operation, Write } from './history.ts';
@@ -53,8 +53,8 @@ const target = fc.nat(5);
 const none = fc.constant(undefined);
 const typeName = fc.constantFrom<Job['name']>('task', 'task', 'task', 'sync');
 const jobList = (mix: Mix) => fc.array(inputs.job(mix), { minLength: 1, maxLength: 4 });
-const atWrite = fc.integer({ min: 1, max: 4 });
-const freezeMs = fc.constantFrom(3_000, 25_000, 10 * MINUTE_MS);
+const atWrite = fc.constantFrom(1, 1, 2, 3, 4);
+const freezeMs = fc.constantFrom(3_000, 25_000, 10 * MINUTE_MS, 10 * MINUTE_MS);
 
 export const ACTIONS: Record<string, Action> = {
   enqueue: action(['enqueue', 10], inputs.job, (context, input) =>
@@ -165,11 +165,14 @@ export const ACTIONS: Record<string, Action> = {
     ['effect', 4],
     fc.record({ back: target, choice: fc.nat(5) }),
     (context, input) => {
-      const unsettled = ({ calls, reply }: Effect) =>
-        reply !== 'responds' || calls.at(-1)!.status !== 'resolved';
-      const effect = pick(context.world.history.effects.filter(unsettled), input.back);
-      if (effect)
-        void resolveEffect(context, effect, (actions) => actions[input.choice % actions.length]);
+      const { effects } = context.world.history;
+      const resolveOne = ({ items }: { items: readonly { id: string }[] }) => {
+        // The list leaves out completed effects, whose responses can sometimes be corrected.
+        const listed = effects.filter((effect) => items.some(({ id }) => id === effect.id));
+        const effect = pick(listed.length > 0 ? listed : effects, input.back);
+        return effect && resolveEffect(context, effect, (actions) => pick(actions, input.choice));
+      };
+      context.replica.holdfast.effects.list().then(resolveOne, () => {});
     },
   ),
 
@@ -458,13 +461,9 @@ function rollBack(): never {
   throw new Error('rolled back');
 }
 
-/** Repeating a call only makes sense if it had an ID, and no other job has used that ID. */
-function canRepeat({ id, label, run }: Job, _: number, jobs: Job[]): boolean {
-  return (
-    id === label &&
-    run === undefined &&
-    jobs.find((job) => job.id === id)!.enqueues[0]!.status !== 'pending'
-  );
+/** A call can be repeated once it has settled, if its job has an ID that no other job uses. */
+function canRepeat({ id, label, run, enqueues }: Job): boolean {
+  return id === label && run === undefined && enqueues[0]!.status !== 'pending';
 }
 
 function listOpenJobs({ history }: World): Job[] {
@@ -504,7 +503,7 @@ function operateOnJob(
 }
 
 /** Lists the failed jobs first, as an operator would. */
-function retryFailed(context: Context, filter: JobFilter, includeOrdered: boolean): void {
+function retryFailed(context: Context, filter: { name: Job['name'] }, includeOrdered: boolean): void {
   const { jobs } = context.replica.holdfast;
   const began = context.world.history.now();
   const retry = ({ items }: Awaited<ReturnType<typeof jobs.list>>) => {

@@ -57,7 +57,7 @@ function defineJobs(world: World, host: Host): Replica {
       ? holdfast.defineJob<string, unknown, number>(name)
       : holdfast.defineJob(
           name,
-          (payload: string, running) => {
+          (payload: string, running): Promise<unknown> => {
             const isJob = ({ id, label }: Job) =>
               name === 'task' ? label === payload : id === running.id;
             return new Handler(world, host, world.history.jobs.find(isJob)!, running).run();

@@ -30,9 +30,10 @@ export function operationsOn(
   job: Job,
   ...kinds: Operation['kind'][]
 ): Operation[] {
-  return history.operations.filter(
-    ({ kind, call, covers }) => kinds.includes(kind) && call.status !== 'rejected' && covers(job),
-  );
+  return history.operations.filter(({ kind, call, covers }) => {
+    const mayApply = call.status !== 'rejected' && call.ended > job.enqueues[0]!.began;
+    return mayApply && kinds.includes(kind) && covers(job);
+  });
 }
 
 /** The calls with which an operator asked for this job to run again, even after newer jobs with its key. */
@@ -42,8 +43,16 @@ export function explicitRetriesOf(history: History, job: Job): Operation[] {
   );
 }
 
+/** The calls that may have cancelled the job. */
 export function cancelsOf(history: History, job: Job): Operation[] {
-  return operationsOn(history, job, 'cancel', 'cancelKey', 'cancelFailed', 'abandon');
+  return operationsOn(history, job, 'cancel', 'cancelKey', 'cancelFailed', 'abandon').filter(
+    ({ kind, call }) => {
+      // After a lost response, a call can report fewer jobs than it cancelled.
+      if (call.value === 0 && isCalm(history, call.began, call.ended)) return false;
+      if (kind !== 'cancelFailed' || !isCalm(history, job.enqueues[0]!.began, call.ended)) return true;
+      return mayHaveFailed(history, job, call.ended);
+    },
+  );
 }
 
 /** The calls that may have stored the job. */

@@ -35,7 +35,7 @@ export const settings: fc.Arbitrary<Settings> = fc.record({
   backoff: fc.constantFrom(200, 0, 1_000),
   concurrency: fc.constantFrom(5, 1, 2),
   timeout: sometimes(10, fc.constant(2_000)),
-  atMostOnce: chance(8),
+  atMostOnce: chance(15),
   coalesce: chance(85),
 });
 

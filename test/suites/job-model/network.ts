@@ -14,7 +14,7 @@ import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
 import { Process, type Simulation, type Trap } from './simulation.ts';
 
 interface Message<T> {
-  readonly kind: 'read' | 'write' | 'renewal' | 'transaction';
+  readonly kind: 'write' | 'renewal' | 'transaction' | 'other';
   /** `isLost` asks a transaction to roll back at its last moment. */
   perform(isLost: boolean): Promise<T>;
 }
@@ -180,7 +180,9 @@ function classify(statements: readonly Statement[]): Message<unknown>['kind'] {
   const [first] = statements;
   if (first && 'table' in first && first.table === 'workers' && WRITES.includes(first.kind))
     return 'renewal';
-  return statements.some(({ kind }) => WRITES.includes(kind)) ? 'write' : 'read';
+  // Sweeps are so frequent that they would use up most of the traps.
+  const isSweep = (one: Statement) => one.kind === 'delete' && one.limit !== undefined;
+  return statements.some((one) => WRITES.includes(one.kind) && !isSweep(one)) ? 'write' : 'other';
 }
 
 function replaceTime(process: Process, { kind }: Statement, result: unknown): unknown {

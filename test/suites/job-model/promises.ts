@@ -20,7 +20,7 @@ import {
   operationsOn,
   twinsOf,
 } from './facts.ts';
-import type { Effect, History, Job } from './history.ts';
+import type { Call, Effect, History, Job } from './history.ts';
 
 export interface Violation {
   readonly promise: string;
@@ -294,7 +294,9 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
       history.operations.filter((one) => one.kind === kind).map(({ call }) => call);
     for (const run of runs) {
       if (runs.find(({ id }) => id === run.id) !== run) yield `${run.label} committed again`;
-      if (callsOf('trigger').some(({ began }) => began < run.committed)) continue;
+      // An extra run is scheduled for the moment of its trigger, and ignores a pause.
+      const isAround = ({ began, ended }: Call) => began - 1_000 < run.scheduledAt && run.scheduledAt < ended + 1_000;
+      if (callsOf('trigger').some(isAround)) continue;
       if (run.committed < run.scheduledAt) yield `${run.label} was early`;
       for (const { status, began, ended } of callsOf('pause')) {
         const isResumed = callsOf('resume').some(

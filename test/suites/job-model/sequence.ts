@@ -59,6 +59,7 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
   { effect: 0, wait: 4, fault: 2, time: 2, mix: { sharedId: 50, effect: 0 } },
   { effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
   { effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
+  { enqueue: 0, operate: 0, retryFailed: 0, includeOrdered: 0, effect: 3, fault: 2 },
 ];
 const STEPS = 64;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
