@@ -26,7 +26,6 @@ export type Topic =
   | 'operate'
   | 'retryFailed'
   | 'includeOrdered'
-  | 'slow'
   | 'effect'
   | 'schedule'
   | 'fault'
@@ -256,12 +255,6 @@ export const ACTIONS: Record<string, Action> = {
       count();
     },
   ),
-
-  'slow down': action(['slow', 2], none, ({ world, replica, count }) => {
-    replica.process.slowUntilMs = replica.process.now() + 6_000;
-    world.noteTrouble(`${replica.name} has a slow network for 6 s`, 8_000);
-    count();
-  }),
 
   redeploy: action(
     ['fault', 1],
@@ -503,7 +496,11 @@ function operateOnJob(
 }
 
 /** Lists the failed jobs first, as an operator would. */
-function retryFailed(context: Context, filter: { name: Job['name'] }, includeOrdered: boolean): void {
+function retryFailed(
+  context: Context,
+  filter: { name: Job['name'] },
+  includeOrdered: boolean,
+): void {
   const { jobs } = context.replica.holdfast;
   const began = context.world.history.now();
   const retry = ({ items }: Awaited<ReturnType<typeof jobs.list>>) => {

@@ -49,7 +49,8 @@ export function cancelsOf(history: History, job: Job): Operation[] {
     ({ kind, call }) => {
       // After a lost response, a call can report fewer jobs than it cancelled.
       if (call.value === 0 && isCalm(history, call.began, call.ended)) return false;
-      if (kind !== 'cancelFailed' || !isCalm(history, job.enqueues[0]!.began, call.ended)) return true;
+      if (kind !== 'cancelFailed' || !isCalm(history, job.enqueues[0]!.began, call.ended))
+        return true;
       return mayHaveFailed(history, job, call.ended);
     },
   );

@@ -25,7 +25,7 @@ function sometimes<T>(percent: number, arbitrary: fc.Arbitrary<T>): fc.Arbitrary
   );
 }
 
-function chance(percent: number): fc.Arbitrary<boolean> {
+export function chance(percent: number): fc.Arbitrary<boolean> {
   return sometimes(percent, fc.constant(true)).map(Boolean);
 }
 
@@ -45,8 +45,9 @@ export const effectPlan: fc.Arbitrary<EffectPlan> = fc.record({
   reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late'),
 });
 
-/** How likely a new job is to have each feature, in percent. */
+/** How likely a new job is to have each feature, and an action to meet a slow network, in percent. */
 export interface Mix {
+  readonly slowNetwork: number;
   readonly orderingKey: number;
   readonly sharedId: number;
   readonly sync: number;

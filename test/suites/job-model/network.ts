@@ -152,15 +152,16 @@ export class Network {
     if (this.starting.has(process)) return perform(false);
     // Inside a transaction, Holdfast may wait for a renewal, unless the transaction would block it.
     const renews = kind === 'renewal' && !this.#options.hasOneWriter ? process : undefined;
+    const isWrite = kind === 'write' || kind === 'transaction';
     const schedule = (owner: Process | undefined, run: () => unknown): void => {
       if (renews && renews === this.#open?.process) this.#open.renewals.push(run());
-      else this.#simulation.add({ atMs: process.findArrival(), owner, renews, run });
+      else this.#simulation.add({ atMs: process.findArrival({ isWrite }), owner, renews, run });
     };
     return new Promise((resolve, reject) => {
       const fail = (error: unknown) => schedule(process, () => reject(error));
       schedule(kind === 'transaction' ? process : undefined, async () => {
         if (process.now() < process.offlineUntilMs) return fail(lostConnection());
-        const trap = kind === 'write' || kind === 'transaction' ? takeTrap(process) : undefined;
+        const trap = isWrite ? takeTrap(process) : undefined;
         const isLost = trap?.loses === 'request';
         try {
           if (isLost && kind !== 'transaction') throw lostConnection();

@@ -20,7 +20,7 @@ import {
   operationsOn,
   twinsOf,
 } from './facts.ts';
-import type { Call, Effect, History, Job } from './history.ts';
+import type { Call, Effect, History, Job, Operation } from './history.ts';
 
 export interface Violation {
   readonly promise: string;
@@ -102,7 +102,7 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
             kind === 'cancel'
               ? operationsOn(history, job, 'retry', 'restart')
               : explicitRetriesOf(history, job);
-          const mayBeRetried = retries.some((retry) => retry.call.ended > call.began);
+          const mayBeRetried = retries.some(overlaps(call.began, committed));
           const isStopped =
             kind === 'restart'
               ? attempt.began < call.began
@@ -117,8 +117,9 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
       const commits = commitsOf(history, job);
       for (const { committed, label } of commitsOf(history, other)) {
         const before = commits.findLast((commit) => commit.committed < committed);
-        if (!before || before === commits.at(-1)) continue;
-        if (!explicitRetriesOf(history, job).some(({ call }) => call.ended > before.committed))
+        const after = commits.find((commit) => commit.committed > committed);
+        if (!before || !after) continue;
+        if (!explicitRetriesOf(history, job).some(overlaps(before.committed, after.committed)))
           yield `${label} committed between two commits of ${job.label}`;
       }
     }
@@ -126,9 +127,9 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
 
   *'an older job never runs after a newer one, unless an operator asks for that'(history) {
     for (const [older, newer] of listPairs(history)) {
-      if (!isAhead(history, older, newer) || !commitsAfter(history, [older, newer], 0)) continue;
-      const { began } = newer.enqueues[0]!;
-      if (!explicitRetriesOf(history, older).some(({ call }) => call.ended > began))
+      const late = findCommitAfter(history, [older, newer], 0);
+      if (!late || !isAhead(history, older, newer)) continue;
+      if (!explicitRetriesOf(history, older).some(overlaps(newer.enqueues[0]!.began, late)))
         yield `${older.label} committed after ${newer.label}`;
     }
   },
@@ -136,12 +137,20 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
   *'jobs that are retried together keep their order'(history) {
     for (const pair of listPairs(history)) {
       if (!isAhead(history, ...pair)) continue;
-      const retries = new Set(pair.flatMap((job) => explicitRetriesOf(history, job)));
-      for (const { listed } of retries) {
+      const [older, newer] = pair;
+      const retries = pair.flatMap((job) => explicitRetriesOf(history, job));
+      for (const { listed, call } of retries) {
         if (!listed || !pair.every((job) => isListed(history, job, listed.ids))) continue;
-        const isOnlyRetry = [...retries].filter(({ call }) => call.ended > listed.began).length < 2;
-        if (isOnlyRetry && commitsAfter(history, pair, listed.began))
-          yield `${pair[0].label} committed after ${pair[1].label}`;
+        const first = commitsOf(history, newer).find(({ committed }) => committed > call.began);
+        const late = findCommitAfter(history, pair, call.began);
+        if (!first || !late) continue;
+        const hadItsTurn = older.attempts.some(
+          ({ began }) => began > listed.began && began < first.committed,
+        );
+        // Any bulk retry that started once both had failed has to keep them in order.
+        const keepsOrder = (one: Operation) => one.listed && one.call.began >= call.began;
+        if (!hadItsTurn && retries.filter(overlaps(listed.began, late)).every(keepsOrder))
+          yield `${older.label} committed after ${newer.label}`;
       }
     }
   },
@@ -295,7 +304,8 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
     for (const run of runs) {
       if (runs.find(({ id }) => id === run.id) !== run) yield `${run.label} committed again`;
       // An extra run is scheduled for the moment of its trigger, and ignores a pause.
-      const isAround = ({ began, ended }: Call) => began - 1_000 < run.scheduledAt && run.scheduledAt < ended + 1_000;
+      const isAround = ({ began, ended }: Call) =>
+        began - 1_000 < run.scheduledAt && run.scheduledAt < ended + 1_000;
       if (callsOf('trigger').some(isAround)) continue;
       if (run.committed < run.scheduledAt) yield `${run.label} was early`;
       for (const { status, began, ended } of callsOf('pause')) {
@@ -350,10 +360,20 @@ function listPairs(history: History): [Job, Job][] {
   );
 }
 
-/** Whether the first job committed after the second, counting only the commits since this time. */
-function commitsAfter(history: History, [job, other]: [Job, Job], since: number): boolean {
-  const first = commitsOf(history, other).find(({ committed }) => committed > since);
-  return commitsOf(history, job).some(({ committed }) => first && committed > first.committed);
+/** When the first job first committed after the second one, counting only the commits since this time. */
+function findCommitAfter(
+  history: History,
+  [job, other]: [Job, Job],
+  since: number,
+): number | undefined {
+  const findNext = (one: Job, time: number) =>
+    commitsOf(history, one).find(({ committed }) => committed > time)?.committed;
+  return findNext(job, findNext(other, since) ?? Infinity);
+}
+
+/** Matches the operations that may have taken effect during this period. */
+function overlaps(from: number, until: number): (operation: Operation) => boolean {
+  return ({ call }) => call.began < until && call.ended > from;
 }
 
 /** A listed ID only identifies a job if no other job has used that ID. */

@@ -24,6 +24,8 @@ export interface Step {
   readonly action: string;
   readonly on: ReplicaName;
   readonly input: unknown;
+  /** Whether the replica's network becomes slow for a while. */
+  readonly isSlow: boolean;
   /** How long to run before the next action starts. A short gap makes the two overlap. */
   readonly gapMs: number;
   /** Decides how long each message takes during that gap. */
@@ -41,27 +43,39 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-const USUAL: inputs.Mix = { orderingKey: 50, sharedId: 15, sync: 20, effect: 15, giveUp: 10, startsOver: 25 };
-const ONLY_FAILURES = {
-  ...{ effect: 0, wait: 0, operate: 0, fault: 0 },
-  mix: { orderingKey: 95, sync: 0, effect: 0, giveUp: 60 },
+const USUAL: inputs.Mix = {
+  slowNetwork: 5,
+  orderingKey: 50,
+  sharedId: 15,
+  sync: 20,
+  effect: 15,
+  giveUp: 10,
+  startsOver: 25,
 };
+const ONLY_RETRIES = { effect: 0, wait: 0, operate: 0, fault: 0 };
+const FAILING_IN_LINE = { orderingKey: 95, sync: 0, effect: 0, giveUp: 50 };
 /**
  * If every sequence had a bit of everything, few would get deep into anything. So each sequence has
  * a theme, which multiplies the weights of some topics and changes the mix of jobs.
  */
 const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.Mix> })[] = [
   {},
-  { fault: 0, slow: 0, time: 0, mix: { startsOver: 60 } },
+  { fault: 0, time: 0, mix: { slowNetwork: 0, startsOver: 60 } },
   { schedule: 3, effect: 0 },
-  { ...ONLY_FAILURES, retryFailed: 2, includeOrdered: 0, slow: 0 },
-  { ...ONLY_FAILURES, retryFailed: 0, includeOrdered: 2, slow: 2, time: 0.5 },
+  { ...ONLY_RETRIES, retryFailed: 2, includeOrdered: 0, mix: FAILING_IN_LINE },
+  {
+    ...ONLY_RETRIES,
+    retryFailed: 0,
+    includeOrdered: 2,
+    mix: { ...FAILING_IN_LINE, slowNetwork: 30 },
+  },
   { effect: 0, wait: 4, fault: 2, time: 2, mix: { sharedId: 50, effect: 0 } },
   { effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
   { effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
   { enqueue: 0, operate: 0, retryFailed: 0, includeOrdered: 0, effect: 3, fault: 2 },
 ];
 const STEPS = 64;
+const SLOW_MS = 4_000;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
 const ROUNDS_MAX = 150;
 const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
@@ -69,12 +83,14 @@ const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
 export const sequences: fc.Arbitrary<Sequence> = fc.record({
   steps: fc.oneof(
     ...THEMES.map((theme) => {
+      const mix = { ...USUAL, ...theme.mix };
       const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
         weight: weight * ({ schedule: 0, ...theme }[topic] ?? 1),
         arbitrary: fc.record({
           action: fc.constant(name),
           on: fc.constantFrom(...REPLICA_NAMES),
-          input: input({ ...USUAL, ...theme.mix }),
+          input: input(mix),
+          isSlow: inputs.chance(mix.slowNetwork),
           gapMs: fc.constantFrom(1_200, 200, 100, 50, 20, 20, 5, 0),
           seed: fc.noShrink(fc.nat()),
         }),
@@ -103,11 +119,16 @@ export async function runSequence(
   }
 }
 
-async function takeStep(world: World, { action, on, input, gapMs, seed }: Step): Promise<void> {
+async function takeStep(world: World, step: Step): Promise<void> {
+  const { action, on, input, isSlow, gapMs, seed } = step;
   await restartCrashed(world);
   const replica = world.replicas.get(on)!;
   const { topic, run } = ACTIONS[action]!;
   world.simulation.random = seededRandom(seed);
+  if (isSlow) {
+    replica.process.slowUntilMs = world.simulation.nowMs + SLOW_MS;
+    world.noteTrouble(`${on} has a slow network for ${SLOW_MS} ms`, SLOW_MS + 2_000);
+  }
   if (topic === 'time' || !replica.process.isFrozen)
     await run({ world, replica, count: () => world.count(action) }, input as never);
   await world.simulation.run(gapMs);

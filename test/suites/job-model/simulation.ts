@@ -86,9 +86,11 @@ export class Process implements Clock {
   }
 
   /** When a message that's sent now arrives. */
-  findArrival(): number {
+  findArrival({ isWrite }: { readonly isWrite: boolean }): number {
     const { random, nowMs } = this.simulation;
-    if (nowMs < this.slowUntilMs) return nowMs + random.integer(1, 1_200);
+    // If every message were slow, a call would rarely get to its writes while the network is slow.
+    if (nowMs < this.slowUntilMs && random.chance(isWrite ? 0.7 : 0.1))
+      return nowMs + random.integer(1, 1_200);
     return nowMs + random.integer(1, random.chance(0.1) ? 40 : 4);
   }
 

@@ -13,7 +13,11 @@ interface Bug {
 export const BUGS = {
   'bulk retry guesses whether a job was overtaken': {
     database: 'sqlite',
-    breaks: ['an older job never runs after a newer one, unless an operator asks for that', 'jobs with the same key run one at a time'],
+    breaks: [
+      'an older job never runs after a newer one, unless an operator asks for that',
+      'jobs with the same key run one at a time',
+      "a replaced or cancelled attempt can't commit",
+    ],
     patches: [
       [
         'operator/jobs.ts',
