@@ -2,6 +2,7 @@
  * Everything that a sequence can do. An action starts its call and returns right away, so the call
  * overlaps with the actions after it. To add an action, add an entry to `ACTIONS`.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import fc from 'fast-check';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/index.ts';
@@ -213,7 +214,8 @@ export const ACTIONS: Record<string, Action> = {
         covers,
         isForced: options.includeOrdered,
       });
-      // `triggerAndWait` starts with an import, which takes real time. Imports finish in order.
+      // `triggerAndWait` imports a module, which takes real time. We wait for that with a later import.
+      await nextTurn();
       await import('node:os');
     },
   ),
@@ -454,7 +456,7 @@ function rollBack(): never {
   throw new Error('rolled back');
 }
 
-/** A call can be repeated once it has settled, if its job has an ID that no other job uses. */
+/** Whether a caller can enqueue this job again. Its first call must have settled, and no other job may use its ID. */
 function canRepeat({ id, label, run, enqueues }: Job): boolean {
   return id === label && run === undefined && enqueues[0]!.status !== 'pending';
 }

@@ -29,8 +29,8 @@ export interface Call<T = unknown> {
   code?: string;
 }
 
-export type EffectStyle = 'plain' | 'idempotent' | 'recover';
-export type Reply = 'responds' | 'declines' | 'fails' | 'responds late';
+type EffectStyle = 'plain' | 'idempotent' | 'recover';
+type Reply = 'responds' | 'declines' | 'fails' | 'responds late';
 
 export interface EffectPlan {
   readonly style: EffectStyle;
@@ -55,7 +55,7 @@ export interface Enqueue extends Call {
   created?: boolean | undefined;
 }
 
-/** A type, an ID, and a payload. It only stands for several runs if the same call is repeated after pruning. */
+/** A type, an ID, and a payload. It only stands for several runs if it's enqueued again after pruning. */
 export interface Job {
   readonly label: string;
   readonly name: 'task' | 'sync';
@@ -92,7 +92,7 @@ export interface Attempt {
 }
 
 /** What `jobs.get` said about a job's ID. */
-export type Report = Call<
+type Report = Call<
   | {
       readonly state: string;
       readonly attempts: number;

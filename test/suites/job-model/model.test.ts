@@ -18,7 +18,7 @@ describe('random sequences of job and operator actions', { timeout: 600_000 }, (
   );
 
   test.skipIf(!hasPostgres)('keep every promise on PostgreSQL', () =>
-    expectPromisesToHold('postgres', { seed: 1_000, actions: 300 }),
+    expectPromisesToHold('postgres', { seed: 1_000, actions: 400 }),
   );
 });
 

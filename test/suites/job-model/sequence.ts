@@ -20,7 +20,7 @@ import { findViolation, type Violation } from './promises.ts';
 import { START_MS } from './simulation.ts';
 import { REPLICA_NAMES, type ReplicaName, World } from './world.ts';
 
-export interface Step {
+interface Step {
   readonly action: string;
   readonly on: ReplicaName;
   readonly input: unknown;
@@ -168,7 +168,7 @@ async function stopFaults(world: World): Promise<void> {
   await world.simulation.run(250);
   for (const process of processes) process.traps = [];
   await restartCrashed(world);
-  // A long freeze should outlast a sweep.
+  // During a long freeze, the other replicas should get to prune what the frozen one is waiting for.
   if (
     processes.some(({ frozenUntilMs: ms }) => ms < Infinity && ms > world.simulation.nowMs + 60_000)
   ) {

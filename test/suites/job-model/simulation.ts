@@ -52,7 +52,7 @@ export class Simulation {
   }
 
   /**
-   * Skips ahead as if every process had been paused. Requests that are on their way arrive first,
+   * Skips ahead as if every process had been paused. Requests that are in flight arrive first,
    * because a network can delay a message by seconds, but not by a month.
    */
   async skip(ms: number): Promise<void> {
