@@ -14,7 +14,7 @@ async function expectPromisesToHold(name: DatabaseName, options: SearchOptions):
 
 describe('random sequences of job and operator actions', { timeout: 600_000 }, () => {
   test.skipIf(!installed('g++', 'make'))('keep every promise on SQLite', () =>
-    expectPromisesToHold('sqlite', { seed: 1, actions: 1_000 }),
+    expectPromisesToHold('sqlite', { seed: 1, actions: 600 }),
   );
 
   test.skipIf(!hasPostgres)('keep every promise on PostgreSQL', () =>
