@@ -14,14 +14,9 @@ import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
 import { Process, type Simulation, type Trap } from './simulation.ts';
 
 interface Message<T> {
-  readonly kind: 'write' | 'renewal' | 'transaction' | 'other';
+  readonly kind: 'read' | 'write' | 'renewal' | 'sweep' | 'transaction';
   /** `isLost` asks a transaction to roll back at its last moment. */
   perform(isLost: boolean): Promise<T>;
-}
-
-interface NetworkOptions {
-  readonly hasOneWriter: boolean;
-  afterTransaction(): Promise<void>;
 }
 
 const WRITES: readonly string[] = ['insert', 'put', 'update', 'delete'];
@@ -30,13 +25,11 @@ export class Network {
   /** Processes that are still starting. They talk to the database directly. */
   readonly starting: Set<Process> = new Set();
   readonly #simulation: Simulation;
-  readonly #options: NetworkOptions;
-  /** The transaction that's open, and the renewals that were sent alongside it. */
-  #open: { readonly process: Process; readonly renewals: unknown[] } | undefined;
+  readonly #afterTransaction: () => Promise<void>;
 
-  constructor(simulation: Simulation, options: NetworkOptions) {
+  constructor(simulation: Simulation, afterTransaction: () => Promise<void>) {
     this.#simulation = simulation;
-    this.#options = options;
+    this.#afterTransaction = afterTransaction;
   }
 
   /** Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes this. */
@@ -59,8 +52,22 @@ export class Network {
       const { clock } = this.plan;
       if (!(clock instanceof Process) || network.starting.has(clock))
         return run.call(this, body, keys) as never;
+      const perform = async (isLost: boolean) => {
+        const runBody = async () => {
+          const running = body();
+          let hasFailed = false;
+          running.catch(() => (hasFailed = true));
+          // Before a handler's callback starts, Holdfast may wait for a lease renewal.
+          const isWaiting = () => !this.plan.isInternal && !this.hasStartedCallback && !hasFailed;
+          await clock.simulation.hurry(clock, isWaiting);
+          const value = await running;
+          if (isLost) throw lostConnection();
+          return value;
+        };
+        return await run.call(this, runBody, keys).finally(network.#afterTransaction);
+      };
       return network
-        .#transact(clock, body, (wrappedBody) => run.call(this, wrappedBody, keys))
+        .#send(clock, { kind: 'transaction', perform })
         .catch((error) => ({ kind: 'error', error })) as never;
     };
     systemRandom.next = () => this.#simulation.random.next();
@@ -82,7 +89,6 @@ export class Network {
         },
       });
     const runRowByRow: Run = async (statements) => {
-      if (classify(statements) === 'renewal') return await runOnce(statements);
       const results = [];
       for (const statement of statements) {
         const parts = [];
@@ -123,39 +129,13 @@ export class Network {
     return parts;
   }
 
-  #transact<T, R>(
-    process: Process,
-    body: () => Promise<T>,
-    run: (body: () => Promise<T>) => Promise<R>,
-  ): Promise<R> {
-    const perform = async (isLost: boolean) => {
-      const renewals: unknown[] = [];
-      const result = await run(async () => {
-        this.#open = { process, renewals };
-        const { events } = this.#simulation;
-        for (const event of [...events])
-          if (event.renews === process && events.delete(event)) await event.run();
-        const value = await body();
-        if (isLost) throw lostConnection();
-        return value;
-      });
-      this.#open = undefined;
-      await Promise.all(renewals);
-      await this.#options.afterTransaction();
-      return result;
-    };
-    return this.#send(process, { kind: 'transaction', perform });
-  }
-
   /** Schedules a request, which then schedules its response. */
   #send<T>(process: Process, { kind, perform }: Message<T>): Promise<T> {
     if (this.starting.has(process)) return perform(false);
-    // Inside a transaction, Holdfast may wait for a renewal, unless the transaction would block it.
-    const renews = kind === 'renewal' && !this.#options.hasOneWriter ? process : undefined;
     const isWrite = kind === 'write' || kind === 'transaction';
+    const harmlessFor = kind === 'read' || kind === 'renewal' ? process : undefined;
     const schedule = (owner: Process | undefined, run: () => unknown): void => {
-      if (renews && renews === this.#open?.process) this.#open.renewals.push(run());
-      else this.#simulation.add({ atMs: process.findArrival({ isWrite }), owner, renews, run });
+      this.#simulation.add({ atMs: process.findArrival({ isWrite }), owner, harmlessFor, run });
     };
     return new Promise((resolve, reject) => {
       const fail = (error: unknown) => schedule(process, () => reject(error));
@@ -181,9 +161,10 @@ function classify(statements: readonly Statement[]): Message<unknown>['kind'] {
   const [first] = statements;
   if (first && 'table' in first && first.table === 'workers' && WRITES.includes(first.kind))
     return 'renewal';
+  const writes = statements.filter(({ kind }) => WRITES.includes(kind) || kind === 'evict');
+  if (writes.length === 0) return 'read';
   // Sweeps are so frequent that they would use up most of the traps.
-  const isSweep = (one: Statement) => one.kind === 'delete' && one.limit !== undefined;
-  return statements.some((one) => WRITES.includes(one.kind) && !isSweep(one)) ? 'write' : 'other';
+  return writes.every((one) => one.kind === 'delete' && one.limit) ? 'sweep' : 'write';
 }
 
 function replaceTime(process: Process, { kind }: Statement, result: unknown): unknown {

@@ -4,6 +4,8 @@ import { ACTIONS } from './actions.ts';
 import type { Database } from './databases.ts';
 import { type Outcome, runSequence, type Sequence, sequences } from './sequence.ts';
 
+const RUNS_TO_END = 'the sequence runs to its end';
+
 export interface SearchOptions {
   /** The seed of the first sequence. Each later sequence adds one to it. */
   readonly seed: number;
@@ -49,7 +51,8 @@ async function check(
   let smallest: Run | undefined;
   let runs = 0;
   const property = fc.asyncProperty(sequences, async (sequence) => {
-    if (runs++ > shrinksMax) return true;
+    // A sequence that didn't run to its end may have hung for minutes, so it isn't shrunk.
+    if (runs++ > shrinksMax || first?.violation?.promise === RUNS_TO_END) return true;
     const run = { ...(await runSequence(database, sequence).catch(toOutcome)), sequence };
     first ??= run;
     if (!run.violation || run.violation.promise !== first.violation?.promise) return true;
@@ -61,7 +64,7 @@ async function check(
 }
 
 function toOutcome(error: Error): Outcome {
-  const violation = { promise: 'the sequence runs to its end', detail: error.stack! };
+  const violation = { promise: RUNS_TO_END, detail: error.stack! };
   return { violation, lines: [], counts: {} };
 }
 

@@ -15,8 +15,8 @@ export interface Event {
   readonly atMs: number;
   /** The process that has to be running. A request has none, because it arrives even if its sender has crashed. */
   readonly owner?: Process | undefined;
-  /** Marks the messages of a lease renewal, which an open transaction may be waiting for. */
-  readonly renews?: Process | undefined;
+  /** Marks a process's messages that its own open transaction can't block. */
+  readonly harmlessFor?: Process | undefined;
   run(): unknown;
 }
 
@@ -59,6 +59,17 @@ export class Simulation {
     for (const event of [...this.events])
       if (!event.owner && this.events.delete(event)) await runEvent(event);
     this.nowMs += ms;
+  }
+
+  /** Delivers a process's messages in the middle of its transaction, for as long as the transaction is waiting for one. */
+  async hurry(process: Process, isWaiting: () => boolean): Promise<void> {
+    while (isWaiting()) {
+      await waitUntilQuiet();
+      const event = [...this.events].find(({ harmlessFor }) => harmlessFor === process);
+      if (!event || !isWaiting()) return;
+      this.events.delete(event);
+      await event.run();
+    }
   }
 
   #findNext(untilMs: number): Event | undefined {

@@ -27,7 +27,7 @@ export class World {
   readonly database: Database;
   readonly simulation: Simulation = new Simulation();
   readonly history: History = new History(this.simulation);
-  readonly network: Network;
+  readonly network: Network = new Network(this.simulation, () => this.readRows());
   readonly replicas: Map<ReplicaName, Replica> = new Map();
   /** Includes the replicas that have crashed or were replaced. */
   readonly everStarted: Replica[] = [];
@@ -42,9 +42,6 @@ export class World {
   constructor(database: Database, { hasSchedule }: { readonly hasSchedule: boolean }) {
     this.database = database;
     this.hasSchedule = hasSchedule;
-    const { hasOneWriter } = database;
-    const afterTransaction = () => this.readRows();
-    this.network = new Network(this.simulation, { hasOneWriter, afterTransaction });
   }
 
   isFirstTime(event: string): boolean {
