@@ -38,7 +38,7 @@ export function operationsOn(
 
 /** The calls with which an operator asked for this job to run again, even after newer jobs with its key. */
 export function explicitRetriesOf(history: History, job: Job): Operation[] {
-  return operationsOn(history, job, 'retry', 'restart', 'resolve', 'retryFailed').filter(
+  return operationsOn(history, job, 'retry', 'restart', 'retryFailed').filter(
     ({ kind, isForced }) => kind !== 'retryFailed' || isForced,
   );
 }
