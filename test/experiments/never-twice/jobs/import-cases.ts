@@ -76,9 +76,13 @@ export async function restore(scene: Scene): Promise<Counts> {
   await fleet.deploy();
   const late = `${scene.name}/late`;
   const outcome = fleet.workers[0]!.try('run', scene.name, late, describeImport(scene));
-  await restoreUnder(scene, [...ids, late]);
-  endImports(scene);
-  assert.equal((await unlessStuck(outcome, 'the lost job')).error, undefined);
+  await waitForPages(scene, [late]);
+  await restoreUnder(scene, ids);
+  // The job might as well have been pruned, so it's up to the caller to enqueue it again.
+  assert.equal((await unlessStuck(outcome, 'the lost job')).code, 'not-found');
+  assert.equal(await scene.place.holdfast.jobs.get(scene.name, late), undefined);
+  await startImports(scene, [late]);
+  await waitForPages(scene, [late]);
   return { ...(await checkImports(scene, [...ids, late])), restores: 2 };
 }
 
