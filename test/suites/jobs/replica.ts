@@ -43,6 +43,8 @@ export class Replica implements Clock {
   readonly logs: string[] = [];
   /** The entries in `logs` that have the level `error`. */
   readonly errorLogs: string[] = [];
+  /** The pending timers that would keep a real process alive. */
+  readonly foregroundTimers = new Set<unknown>();
   holdfast!: Guard;
   tables!: Tables;
   intercept: Interceptor = (_, send) => send();
@@ -126,15 +128,20 @@ export class Replica implements Clock {
   }
 
   wakeAt(atMs: number, wake: () => void, background?: boolean): () => void {
-    const late = () => wake();
+    const late = () => {
+      this.foregroundTimers.delete(late);
+      wake();
+    };
+    if (!background) this.foregroundTimers.add(late);
     const cancel = realClock.wakeAt(
       atMs - this.#skippedMs,
-      () => (this.#frozenAtMs ? this.#lateTimers.add(late) : wake()),
+      () => (this.#frozenAtMs ? this.#lateTimers.add(late) : late()),
       background,
     );
     return () => {
       cancel();
       this.#lateTimers.delete(late);
+      this.foregroundTimers.delete(late);
     };
   }
 }

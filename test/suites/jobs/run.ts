@@ -22,6 +22,7 @@ import { PROGRESS_CASES } from './cases/progress.ts';
 import { PRUNING_CASES } from './cases/pruning.ts';
 import { REDEFINITION_CASES } from './cases/redefinitions.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
+import { RESOURCE_CASES } from './cases/resources.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
 import { THROWN_VALUE_CASES } from './cases/thrown-values.ts';
@@ -47,6 +48,7 @@ const CASES = [
   DELAY_CASES,
   COALESCING_CASES,
   STALL_CASES,
+  RESOURCE_CASES,
   OPERATOR_KEY_CASES,
   BROWSER_CASES,
   THROWN_VALUE_CASES,

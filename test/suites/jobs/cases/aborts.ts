@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
+import { newRun } from '../../../../packages/holdfast/src/jobs/schedules/run-rows.ts';
+import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, type Guard, nothing } from '../../database/scene.ts';
 import { isBlocked, KEY, keyed, readRow } from '../keys.ts';
 import { type Case, cases, hang, JOB, jobsFor, Stop, until } from '../scene.ts';
@@ -128,6 +130,24 @@ export const ABORT_CASES: Case[] = cases([], {
     const { check_at, updated_at } = await readRow(own, 'a');
     assert.ok(check_at === null || check_at <= updated_at + own.tables.host.ttlMs + 1_000);
     await scene.untilJob('b', 'completed');
+  },
+  async "with overlap: 'cancel', missed runs that were queued together don't cancel each other"(
+    scene,
+  ) {
+    const { holdfast, own, changeRow } = scene;
+    const options = { cron: YEARLY, overlap: 'cancel', missed: 'all' } as const;
+    const [first, second] = [1_000, 2_000].map((atMs) => newRun(own.tables, JOB, atMs));
+    await own.tables.run([insert('jobs', [first!, second!])], {});
+    const stop = new Stop();
+    const schedule = holdfast.defineJob(JOB, stop.wait, options);
+    await stop.reached;
+    // The first run may even have started in the millisecond in which they were queued.
+    await changeRow(first!.id, { started_at: second!.updated_at });
+    // Every replica looks for runs to cancel when it starts, and again when it stops.
+    await (await scene.open()).holdfast.defineJob(JOB, nothing, options).stop();
+    assert.equal((await readRow(own, first!.id)).state, 'running');
+    stop.release();
+    await schedule.stop();
   },
   async 'stop aborts a waiting handler and hands its job over, right away or after drain'(scene) {
     for (const [id, options] of Object.entries({ a: undefined, b: { drain: '100ms' } as const })) {

@@ -93,6 +93,13 @@ export const BROWSER_CASES: Case[] = cases([], {
     assert.deepEqual(await count({ name: 'export' }), { completed: 1 });
     assert.deepEqual(await count({ name: JOB, ...KEY }), { waiting: 1, delayed: 1 });
   },
+  async 'a search says that there are more matches if one job type exactly fills the page'(scene) {
+    const { holdfast } = scene;
+    await holdfast.defineJob('a').enqueueMany(range(50).map((id) => ({ id, ...KEY })));
+    await holdfast.defineJob('b').enqueue(undefined, KEY);
+    const { items, hasMore } = await holdfast.jobBrowser.search(KEY.orderingKey, {});
+    assert.deepEqual([items.length, hasMore], [50, true]);
+  },
   async 'the console searches all job types by ID and ordering key'(scene) {
     const { holdfast } = scene;
     await holdfast.defineJob(JOB).enqueueMany([

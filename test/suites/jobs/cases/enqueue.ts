@@ -7,6 +7,16 @@ import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../sce
 
 export const ENQUEUE_CASES: Case[] = [
   ...cases([], {
+    async 'enqueue with tx rejects the options that it would have to ignore'({ holdfast, own }) {
+      const jobs = holdfast.defineJob(JOB);
+      await own.client.transact(async (tx) => {
+        const options = { tx, waitTimeout: '1s' };
+        await fails((async () => jobs.enqueue(undefined, options))(), 'invalid-argument');
+      });
+      assert.deepEqual((await holdfast.jobs.list()).items, []);
+    },
+  }),
+  ...cases([], {
     async 'a worker finishes a job whose producer is gone'({ holdfast, open, untilJob }) {
       const web = await open();
       const imports = web.holdfast.defineJob<{ file: string }>(JOB);

@@ -19,6 +19,21 @@ async function readSummary({ holdfast }: Scene) {
 }
 
 export const OPERATOR_KEY_CASES: Case[] = cases([], {
+  async 'list can filter by an ordering key and a parent at once'({ holdfast }) {
+    const jobs = holdfast.defineJob(JOB);
+    await jobs.enqueue(undefined, { id: 'unrelated', ...KEY });
+    await holdfast
+      .defineJob('parent', (_, job) =>
+        job.complete((tx) => jobs.enqueue(undefined, { id: 'child', ...KEY, tx })),
+      )
+      .enqueueAndWait(undefined, { id: 'a' });
+    const parent = { name: 'parent', id: 'a' };
+    const { items } = await holdfast.jobs.list({ name: JOB, ...KEY, parent });
+    assert.deepEqual(
+      items.map(({ id }) => id),
+      ['child'],
+    );
+  },
   async 'get tells which job holds the ordering key and how many are waiting for it'(scene) {
     const stop = new Stop();
     const jobs = scene.holdfast.defineJob(JOB, stop.wait);

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { EffectRow } from '../store/schema.ts';
 import { hashValue } from '../values.ts';
-import { addResponse } from './rules.ts';
+import { addResponse, isRetryable, mayHaveExpired } from './rules.ts';
 
 it.each([
   ['an equal response of the only call is discarded', 1, 'last', '"paid"', false],
@@ -23,3 +23,13 @@ it.each([
     expect(change?.has_unseen_response ?? false).toBe(needsIntervention);
   },
 );
+
+it("doesn't retry a call once its window has closed", () => {
+  const row = { retryable_until: 1_000 } as EffectRow;
+  expect([isRetryable(row, 999), isRetryable(row, 1_000)]).toEqual([true, false]);
+});
+
+it('assumes that an effect may have expired as soon as its retention has passed', () => {
+  const seen = { updated_at: 1_000, retention_ms: 500 } as EffectRow;
+  expect([mayHaveExpired(seen, 1_499), mayHaveExpired(seen, 1_500)]).toEqual([false, true]);
+});

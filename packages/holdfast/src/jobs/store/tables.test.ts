@@ -127,3 +127,26 @@ test('another kind of call takes turns with a burst', async () => {
   await pass(1, 'respond');
   expect(requests.findIndex(({ statement }) => statement === READ)).toBe(1);
 });
+
+test('closing also closes the spare connection that a full pool made it open', async () => {
+  const clock = new ManualClock();
+  let connection: AbortSignal | undefined;
+  const store: Pick<Store, 'borrow' | 'connect'> = {
+    borrow: () => new Promise(() => {}),
+    async connect(signal) {
+      connection = signal;
+      return async (statements) => statements.map(() => clock.wall());
+    },
+  };
+  const host = {
+    clock,
+    namespace: '',
+    requireStore: () => store,
+    detach: (run: () => void) => run(),
+  };
+  const tables = new Tables(host as unknown as Host);
+  await Promise.all([tables.send([WRITE]), clock.advance(250)]);
+  expect(connection!.aborted).toBe(false);
+  tables.close();
+  expect(connection!.aborted).toBe(true);
+});

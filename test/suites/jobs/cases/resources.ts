@@ -1,0 +1,41 @@
+/** Checks that jobs don't leave timers, connections, or rows behind, and don't open connections that they can't use. */
+import assert from 'node:assert/strict';
+import { vi } from 'vitest';
+import { select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
+import { nothing } from '../../database/scene.ts';
+import { holdNext } from '../keys.ts';
+import { type Case, cases, fail, JOB, until } from '../scene.ts';
+
+export const RESOURCE_CASES: Case[] = cases([], {
+  async "a pending retry and an idle connection don't keep the process alive"({ open, holdfast }) {
+    const replica = await open();
+    const jobs = replica.holdfast.defineJob(JOB, fail, { backoff: '900ms' });
+    await until('the worker', async () => (await holdfast.jobs.overview()).names.length > 0);
+    // From here on, no timer fires, so any that was set stays pending.
+    replica.freeze();
+    await jobs.enqueue(undefined, { id: 'a' });
+    await until('the error', async () => (await holdfast.jobs.get(JOB, 'a'))!.error);
+    await until('only background timers to be left', () => replica.foregroundTimers.size === 0);
+  },
+  async "close deletes the worker's row even if a renewal is on its way"({ open, own }) {
+    const replica = await open();
+    const renewal = holdNext(replica, /"kind":"put","table":"workers"/);
+    replica.holdfast.defineJob(JOB, nothing);
+    await renewal.reached;
+    const closing = replica.holdfast.close();
+    const { namespace } = own.tables;
+    const readWorkers = () => own.tables.run([select('workers', { where: { namespace } })], {});
+    await readWorkers();
+    await Promise.all([renewal.resume(), closing]);
+    assert.deepEqual(await readWorkers(), [[]]);
+  },
+  async "a serverless function doesn't open a connection to listen for a result"(scene) {
+    const replica = await scene.open({ serverless: true });
+    const store = replica.tables.host.requireStore();
+    const connect = store.connect && vi.spyOn(store, 'connect');
+    scene.holdfast.defineJob(JOB, nothing);
+    await replica.holdfast.defineJob(JOB).enqueueAndWait();
+    const listeners = connect?.mock.calls.flatMap(([, listener]) => listener ?? []);
+    assert.deepEqual(listeners ?? [], []);
+  },
+});
