@@ -8,7 +8,7 @@ import { UNFINISHED } from './job-rows.ts';
 import { Dispatcher } from './ordering/dispatcher.ts';
 import { GRACE_MS } from './retention.ts';
 import type { Shutdown } from './shutdown.ts';
-import { count, remove, type Statement, select, update } from './store/statements.ts';
+import { remove, type Statement, select, update } from './store/statements.ts';
 import { BATCH_ROWS, type Tables, TEST_PREFIX } from './store/tables.ts';
 
 const SWEEP_EVERY_MS = 60_000;
@@ -58,15 +58,17 @@ export class Sweeper {
   async #sweepBatch(cutoffMs: number): Promise<boolean> {
     const tables = this.#tables;
     const where = { expires_at: { atMost: cutoffMs } };
-    const flagged = { ...where, namespace: tables.namespace, check_at: { atMost: tables.now() } };
-    const [unattended, ...counts] = await tables.send([
-      count('jobs', flagged, ['name']),
+    const own = { ...where, namespace: tables.namespace };
+    const [expired, ...counts] = await tables.send([
+      // A condition on `check_at` would select an index that doesn't help without a job type.
+      select('jobs', { columns: ['name', 'check_at'], where: own, limit: BATCH_ROWS }),
       remove('jobs', { where: { ...where, check_at: null }, limit: BATCH_ROWS }),
       remove('idempotency_keys', { where, limit: BATCH_ROWS }),
       remove('workers', { where, limit: BATCH_ROWS }),
       ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
     ]);
-    for (const { name } of unattended) await this.#clearFlags(name);
+    const flagged = expired.filter(({ check_at }) => check_at !== null);
+    for (const name of new Set(flagged.map((job) => job.name))) await this.#clearFlags(name);
     const effectCount = await this.#sweepEffects(cutoffMs);
     return counts.some((removed) => removed > 0) || effectCount > 0;
   }
