@@ -11,7 +11,7 @@ import {
   skipAhead,
   type Topic,
 } from './actions.ts';
-import { startReplica } from './application.ts';
+import { SCHEDULE, startReplica } from './application.ts';
 import type { Database } from './databases.ts';
 import type { Settings } from './history.ts';
 import * as inputs from './inputs.ts';
@@ -182,19 +182,21 @@ async function stopFaults(world: World): Promise<void> {
     process.offlineUntilMs = 0;
     process.slowUntilMs = 0;
   }
-  if (world.hasSchedule) resume({ world, replica: world.replicas.get('api')!, count() {} });
 }
 
 type Listed = {
+  readonly name: string;
   readonly id: string;
   readonly state: string;
   readonly effect: string | undefined;
   readonly dueAtMs: number | undefined;
 };
 
-/** Does what the open jobs are waiting for: it resolves their effects, and lets time pass. */
+/** Does what the open jobs are waiting for: it resumes their schedule, resolves their effects, and lets time pass. */
 async function help(context: Context, open: readonly Listed[]): Promise<void> {
   const { world } = context;
+  // A slow `pause` call can arrive after the faults have stopped, so resuming once isn't enough.
+  if (open.some(({ name }) => name === SCHEDULE)) resume(context);
   for (const effect of world.history.effects)
     if (open.some((job) => job.effect === effect.id))
       void resolveEffect(context, effect, (actions) => actions.find((one) => one === 'response'));
