@@ -71,8 +71,7 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
         if (value.state !== 'completed') yield `${job.label} completed, but is ${value.state}`;
         const { retention } = completion.attempt.settings;
         const longest = Math.max(retention, ...job.enqueues.map((one) => one.settings.retention));
-        if (began > completion.committed + longest + 1)
-          yield `${job.label} outlived its retention`;
+        if (began > completion.committed + longest + 1) yield `${job.label} outlived its retention`;
       }
     }
   },

@@ -32,14 +32,22 @@ export function toRetiredKey({ key, enqueue_id }: JobIdentity): string {
  * as JSON, for any callers that are still waiting. It's also flagged, in case the job hadn't passed its ordering key on yet.
  */
 export function toRetired(row: JobRow): NewRow<JobRow> {
-  const { namespace, name, id, due_at, updated_at, retention_ms, expires_at, ordering_hash } = row;
   return {
-    ...{ namespace, name, id, due_at, updated_at, retention_ms, expires_at, ordering_hash },
-    ...{ commits: 0, attempts: 0, failures: 0, crashes: 0 },
-    ...(ordering_hash !== null && FLAG),
     key: toRetiredKey(row),
+    namespace: row.namespace,
+    name: row.name,
+    id: row.id,
     state: 'retired',
     result: JSON.stringify(row, [...OUTCOME]),
+    due_at: row.due_at,
+    updated_at: row.updated_at,
+    retention_ms: row.retention_ms,
+    expires_at: row.expires_at,
+    commits: 0,
+    attempts: 0,
+    failures: 0,
+    crashes: 0,
+    ...(row.ordering_hash !== null && { ordering_hash: row.ordering_hash, ...FLAG }),
   };
 }
 

@@ -245,7 +245,7 @@ const IDEMPOTENCY_CASES = [
 ];
 
 const SWEEP_CASES = cases([], {
-  async "a sweep goes on after a batch that isn't full, because another sweep may have shared it"(
+  async "a sweep continues after a batch that isn't full, because another sweep may have shared it"(
     scene,
   ) {
     const replica = await scene.open();

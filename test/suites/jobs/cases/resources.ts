@@ -17,7 +17,7 @@ export const RESOURCE_CASES: Case[] = cases([], {
     await until('the error', async () => (await holdfast.jobs.get(JOB, 'a'))!.error);
     await until('only background timers to be left', () => replica.foregroundTimers.size === 0);
   },
-  async "close deletes the worker's row even if a renewal is on its way"({ open, own }) {
+  async "close deletes the worker's row even if a renewal is in flight"({ open, own }) {
     const replica = await open();
     const renewal = holdNext(replica, /"kind":"put","table":"workers"/);
     replica.holdfast.defineJob(JOB, nothing);
