@@ -168,7 +168,9 @@ class Handler {
     const { request, options } = describeEffect(world, this.#host, effect);
     call.value = await this.#running.effect(effect.id, request, options as never);
     call.status = 'resolved';
-    if (isNew && plan.reply === 'responds') this.#attempt.newEffects.push(world.history.now());
+    // If the attempt has timed out in the meantime, we can't tell whether the effect completed first.
+    if (isNew && plan.reply === 'responds' && !this.#running.signal.aborted)
+      this.#attempt.newEffects.push(world.history.now());
     world.count(`handler: effect ${plan.hasStore ? 'with' : 'without'} store`);
   }
 
