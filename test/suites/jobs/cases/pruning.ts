@@ -121,6 +121,13 @@ const JOB_CASES = cases([], {
     await Promise.all([outage, fails(enqueuing, 'not-found', 'unknown')]);
     assert.deepEqual(ran, ['first', 'second']);
   },
+  async "a retry whose response is lost doesn't claim that it changed nothing"(scene) {
+    const { holdfast, own, untilJob } = scene;
+    const jobs = (await scene.open()).holdfast.defineJob(JOB, nothing);
+    await jobs.enqueue(undefined, { id: 'a', delay: '1h' });
+    void own.loseAnswer(/"requested_at":/, async () => void (await untilJob('a', 'completed')));
+    await fails(holdfast.jobs.retry(JOB, 'a'), 'conflict', 'unknown');
+  },
   async "a cancel whose response is lost doesn't claim that the job never existed"({ open }) {
     const replica = await open(BRIEF);
     await replica.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });

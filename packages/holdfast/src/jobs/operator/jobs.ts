@@ -2,7 +2,7 @@
  * Lets operators list, retry, and cancel jobs. These calls never modify checkpoints or effects, so
  * completed steps aren't repeated.
  */
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type {
   BulkRetryOptions,
   BulkRetryResult,
@@ -27,7 +27,6 @@ import {
 import { parseLimits } from '../limits.ts';
 import { prepareCancel } from '../ordering/cancel.ts';
 import { hashOrderingKey } from '../ordering/options.ts';
-import { missingRowError } from '../retention.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
@@ -261,18 +260,25 @@ async function decideJob(
   job: JobId & { decide(row: JobRow): JobChange | Promise<JobChange> | undefined },
   limits: Limits,
 ): Promise<JobRow | undefined> {
-  const subject = `The "${job.name}" job "${job.id}"`;
-  for (let isFirst = true; ; isFirst = false) {
-    const row = await tables.readConfirmed('jobs', tables.keyOfJob(job.name, job.id), limits);
-    // After the first round, the job may have expired because our own change succeeded and its response was lost.
-    if (isFirst && (!row || tables.hasExpired(row)))
-      throw new HoldfastError('not-found', `${subject} doesn't exist.`);
-    if (!row) throw missingRowError(subject);
-    if (row.state === 'completed' || row.state === 'skipped')
-      throw rejection(job, `is ${row.state}, so it can't be changed.`);
-    const change = await job.decide(row);
-    if (!change) return undefined;
-    if (await changeJob(tables, { row, change }, limits)) return row;
+  const key = tables.keyOfJob(job.name, job.id);
+  let mayHaveApplied = false;
+  const onUnsure = (): void => {
+    mayHaveApplied = true;
+  };
+  try {
+    for (;;) {
+      const row = await tables.readConfirmed('jobs', key, limits);
+      // If our own change went through, that may be why the job has expired.
+      if (!row || (tables.hasExpired(row) && !mayHaveApplied))
+        throw new HoldfastError('not-found', `The "${job.name}" job "${job.id}" doesn't exist.`);
+      if (row.state === 'completed' || row.state === 'skipped')
+        throw rejection(job, `is ${row.state}, so it can't be changed.`);
+      const change = await job.decide(row);
+      if (!change) return undefined;
+      if (await changeJob(tables, { row, change, onUnsure }, limits)) return row;
+    }
+  } catch (error) {
+    throw mayHaveApplied ? withOutcome(error, 'unknown') : error;
   }
 }
 
