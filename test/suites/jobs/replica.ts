@@ -15,6 +15,11 @@ import type { Guard } from '../database/scene.ts';
 /** Sees each list of statements outside a transaction, as JSON, and decides what becomes of it. */
 type Interceptor = (text: string, send: () => Promise<unknown>) => Promise<unknown>;
 
+interface Timer {
+  readonly atMs: number;
+  fire(): void;
+}
+
 const replicas = new WeakMap<Clock, Replica>();
 
 function outage(): HoldfastError {
@@ -52,7 +57,8 @@ export class Replica implements Clock {
   readonly #skewMs: number;
   #frozenAtMs: number | undefined;
   #skippedMs = 0;
-  readonly #lateTimers = new Set<() => void>();
+  readonly #timers = new Set<Timer>();
+  readonly #lateTimers = new Set<Timer>();
 
   constructor(client: DatabaseClient, skewMs: number) {
     this.client = client;
@@ -74,14 +80,20 @@ export class Replica implements Clock {
     this.#frozenAtMs = realClock.now();
   }
 
-  /** Moves the monotonic clock forward, as if the process had been paused. Only use this in a process without running jobs. */
+  /** Moves the monotonic clock forward, as if the process had been paused. No timers fire. */
   skipAhead(ms: number): void {
     this.#skippedMs += ms;
   }
 
+  /** Moves the monotonic clock forward, and fires the timers that have come due. */
+  advance(ms: number): void {
+    this.skipAhead(ms);
+    for (const timer of this.#timers) if (timer.atMs <= this.now()) timer.fire();
+  }
+
   thaw(): void {
     this.#frozenAtMs = undefined;
-    for (const wake of this.#lateTimers) if (this.#lateTimers.delete(wake)) wake();
+    for (const timer of this.#lateTimers) timer.fire();
   }
 
   /** Intercepts the next statements that match, and resolves when `act` has settled. */
@@ -128,20 +140,25 @@ export class Replica implements Clock {
   }
 
   wakeAt(atMs: number, wake: () => void, background?: boolean): () => void {
-    const late = () => {
-      this.foregroundTimers.delete(late);
-      wake();
+    const cancel = () => {
+      cancelRealTimer();
+      for (const timers of [this.#timers, this.#lateTimers, this.foregroundTimers])
+        timers.delete(timer);
     };
-    if (!background) this.foregroundTimers.add(late);
-    const cancel = realClock.wakeAt(
+    const timer = {
+      atMs,
+      fire() {
+        cancel();
+        wake();
+      },
+    };
+    const cancelRealTimer = realClock.wakeAt(
       atMs - this.#skippedMs,
-      () => (this.#frozenAtMs ? this.#lateTimers.add(late) : late()),
+      () => (this.#frozenAtMs ? this.#lateTimers.add(timer) : timer.fire()),
       background,
     );
-    return () => {
-      cancel();
-      this.#lateTimers.delete(late);
-      this.foregroundTimers.delete(late);
-    };
+    this.#timers.add(timer);
+    if (!background) this.foregroundTimers.add(timer);
+    return cancel;
   }
 }

@@ -12,6 +12,9 @@ import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } 
 
 /** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
 const SHORT = { ttl: 4_000 } as const;
+/** With this TTL, the lease only ages when a case moves the clock. */
+const LONG = { ttl: 600_000 } as const;
+const RENEWAL = /"kind":"update","table":"workers"/;
 
 export const WORKER_CASES: Case[] = [
   ...cases([], {
@@ -227,6 +230,49 @@ export const WORKER_CASES: Case[] = [
       await setImmediate().then(second.release);
       // If the second handler blocked too, an open transaction would sit idle until it was done.
       assert.deepEqual((await untilJob('b', 'completed')).result, { transactions: 0 });
+      await untilJob('a', 'completed');
+    },
+    async "after a slow commit, the handler's next step waits for the lease to be renewed"({
+      open,
+    }) {
+      const replica = await open(LONG);
+      let renewals = 0;
+      replica.intercept = (text, send) =>
+        RENEWAL.test(text) ? send().finally(() => renewals++) : send();
+      const handler = async (_: undefined, job: Job<number>) => {
+        await job.saveCheckpoint(1, () => replica.skipAhead(LONG.ttl / 2));
+        return renewals;
+      };
+      const jobs = replica.holdfast.defineJob(JOB, handler, { initialCheckpoint: 0 });
+      assert.notEqual(await jobs.enqueueAndWait(), 0);
+    },
+    async "an error just after an outage has expired the lease doesn't count against the job"({
+      open,
+      untilJob,
+    }) {
+      const replica = await open(LONG);
+      const stop = new Stop();
+      let signal: AbortSignal | undefined;
+      const handler = async (_: undefined, job: Job<unknown>) => {
+        if (signal) return;
+        signal = job.signal;
+        await stop.wait();
+        fail();
+      };
+      await replica.holdfast
+        .defineJob(JOB, handler, { retries: 0 })
+        .enqueue(undefined, { id: 'a' });
+      await stop.reached;
+      const endOutage = replica.refuse();
+      // The worker checks its lease 20 times per TTL, and the lease is valid for 18 of those periods.
+      const periodMs = LONG.ttl / 20;
+      for (let period = 0; period < 17; period++) replica.advance(periodMs);
+      replica.skipAhead(periodMs);
+      assert.equal(signal!.aborted, false);
+      stop.release();
+      await setImmediate();
+      assert.equal(signal!.reason.code, 'session-lost');
+      endOutage();
       await untilJob('a', 'completed');
     },
     async 'an idle guard without jobs sends nothing'({ holdfast, own }) {
