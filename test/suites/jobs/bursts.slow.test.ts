@@ -46,7 +46,11 @@ async function startCommitting({ holdfast, writing }: Scene) {
   };
 }
 
-async function expectHarmless(scene: Scene, call: (id: string) => Promise<unknown>): Promise<void> {
+/** Makes all the calls at once while a job is running. Returns how many of the job's commits landed in between their results. */
+async function expectHarmless(
+  scene: Scene,
+  call: (id: string) => Promise<unknown>,
+): Promise<number> {
   const { progress, finish } = await startCommitting(scene);
   const commitsSeen = new Set<number>();
   const results = await Promise.allSettled(
@@ -58,7 +62,7 @@ async function expectHarmless(scene: Scene, call: (id: string) => Promise<unknow
     errors: [],
     attempt: 1,
   });
-  expect(commitsSeen.size, 'the job commits while the calls are finishing').toBeGreaterThan(2);
+  return commitsSeen.size - 1;
 }
 
 async function countWaiting({ jobs }: Guard): Promise<number | undefined> {
@@ -86,8 +90,23 @@ for (const { name, start, poolSize, isPresent } of DATABASES) {
     ])('enqueue jobs %s ordering keys while a running job keeps committing', async (_, toKey) => {
       const scene = await openScene();
       const jobs = scene.holdfast.defineJob(JOB);
-      await expectHarmless(scene, (id) => jobs.enqueue(undefined, { id, orderingKey: toKey(id) }));
+      const commits = await expectHarmless(scene, (id) =>
+        jobs.enqueue(undefined, { id, orderingKey: toKey(id) }),
+      );
+      expect(commits).toBeGreaterThan(1);
       expect(await countWaiting(scene.holdfast)).toBe(IDS.length);
+    });
+
+    test('run effects while a running job keeps committing', async () => {
+      const scene = await openScene();
+      const commits = await expectHarmless(scene, (id) => scene.holdfast.effect(id, () => 'sent'));
+      expect(commits).toBeGreaterThan(1);
+    });
+
+    // The job's commits wait behind these calls, because all transactions share one line for the pool.
+    test('commit with idempotency keys without interrupting a running job', async () => {
+      const scene = await openScene();
+      await expectHarmless(scene, (id) => scene.holdfast.withIdempotencyKey(id, scene.writing(id)));
     });
   });
 }
