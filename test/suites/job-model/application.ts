@@ -18,7 +18,7 @@ import type {
   Write,
 } from './history.ts';
 import { IDEMPOTENT_FOR_MS } from './promises.ts';
-import { Process, START_MS } from './simulation.ts';
+import { failIfHung, Process, START_MS } from './simulation.ts';
 import type { Replica, ReplicaName, World } from './world.ts';
 
 type Host = Omit<Replica, 'types' | 'schedule'>;
@@ -35,11 +35,8 @@ export async function startReplica(
 ): Promise<void> {
   const process = new Process(world.simulation);
   world.network.starting.add(process);
-  const holdfast = await world.database.client.guard({
-    clock: process,
-    retention: `${settings.retention}ms`,
-    log() {},
-  });
+  const options = { clock: process, retention: `${settings.retention}ms`, log() {} } as const;
+  const holdfast = await failIfHung(`Starting ${name}`, world.database.client.guard(options));
   // These methods load their code on first use, which takes real time. An invalid call gets that over with.
   const groups = [holdfast.jobs, holdfast.effects, holdfast.schedules];
   await Promise.allSettled(groups.map((methods) => methods.list({ waitTimeout: -1 })));

@@ -52,7 +52,9 @@ export class Network {
       const { clock } = this.plan;
       if (!(clock instanceof Process) || network.starting.has(clock))
         return run.call(this, body, keys) as never;
+      let hasArrived = false;
       const perform = async (isLost: boolean) => {
+        hasArrived = true;
         const runBody = async () => {
           const running = body();
           let hasFailed = false;
@@ -66,9 +68,13 @@ export class Network {
         };
         return await run.call(this, runBody, keys).finally(network.#afterTransaction);
       };
-      return network
-        .#send(clock, { kind: 'transaction', perform })
-        .catch((error) => ({ kind: 'error', error })) as never;
+      const fail = (error: unknown) => {
+        if (hasArrived) return { kind: 'error', error };
+        // The transaction has to fail by itself, or it would keep its share of the pool.
+        this.driver.transact = () => Promise.reject(error);
+        return run.call(this, body, keys);
+      };
+      return network.#send(clock, { kind: 'transaction', perform }).catch(fail) as never;
     };
     systemRandom.next = () => this.#simulation.random.next();
     return () => {

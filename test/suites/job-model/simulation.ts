@@ -130,15 +130,18 @@ function findTime({ atMs, owner }: Event): number {
   return Math.max(atMs, owner?.frozenUntilMs ?? 0);
 }
 
-/** An event that waits for a later one would hang the simulation, so it fails instead. */
 async function runEvent(event: Event): Promise<void> {
   const running = event.run();
-  if (!running) return;
+  if (running) await failIfHung('An event', running);
+}
+
+/** Simulated time stands still while we await `step`. If it's waiting for a later event, this throws instead of hanging. */
+export async function failIfHung<T>(what: string, step: T): Promise<Awaited<T>> {
   let timer: NodeJS.Timeout | undefined;
-  const hang = new Promise((_, reject) => {
-    timer = setTimeout(() => reject(new Error("An event didn't finish.")), HANG_MS);
+  const hang = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => reject(new Error(`${what} didn't finish.`)), HANG_MS);
   });
-  await Promise.race([running, hang]).finally(() => clearTimeout(timer));
+  return await Promise.race([step, hang]).finally(() => clearTimeout(timer));
 }
 
 /** Resolves once all code is waiting for another event. */
