@@ -19,12 +19,12 @@ export const RESOURCE_CASES: Case[] = cases([], {
   },
   async "close deletes the worker's row even if a renewal is in flight"({ open, own }) {
     const replica = await open();
-    const renewal = holdNext(replica, /"kind":"put","table":"workers"/);
-    replica.holdfast.defineJob(JOB, nothing);
-    await renewal.reached;
-    const closing = replica.holdfast.close();
     const { namespace } = own.tables;
     const readWorkers = () => own.tables.run([select('workers', { where: { namespace } })], {});
+    await replica.holdfast.defineJob(JOB, nothing).enqueueAndWait();
+    const renewal = holdNext(replica, /"kind":"put","table":"workers"/);
+    await renewal.reached;
+    const closing = replica.holdfast.close();
     await readWorkers();
     await Promise.all([renewal.resume(), closing]);
     assert.deepEqual(await readWorkers(), [[]]);

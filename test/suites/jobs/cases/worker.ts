@@ -267,6 +267,7 @@ export const WORKER_CASES: Case[] = [
       // The worker checks its lease 20 times per TTL, and the lease is valid for 18 of those periods.
       const periodMs = LONG.ttl / 20;
       for (let period = 0; period < 17; period++) replica.advance(periodMs);
+      await setImmediate();
       replica.skipAhead(periodMs);
       assert.equal(signal!.aborted, false);
       stop.release();
