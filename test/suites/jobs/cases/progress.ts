@@ -1,9 +1,10 @@
 /** Checks that a job runs out of retries if it isn't getting anywhere, and only then. */
 import assert from 'node:assert/strict';
+import { vi } from 'vitest';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { nothing } from '../../database/scene.ts';
 import { readRow } from '../keys.ts';
-import { type Case, cases, fail, JOB, range, type Scene, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, hang, JOB, range, type Scene, Stop, until } from '../scene.ts';
 
 type Handler = (job: Job<unknown, number>) => Promise<unknown>;
 
@@ -48,6 +49,26 @@ export const PROGRESS_CASES: Case[] = cases([], {
     });
     assert.equal(outcome, 'completed in attempt 6');
     assert.equal((await readRow(scene.own, 'a')).recent_checkpoints, null);
+  },
+  async 'a new checkpoint counts even if the attempt times out before it sees the commit'(scene) {
+    const { holdfast, own, changeRow, untilJob } = scene;
+    await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+    await changeRow('a', { failures: 2 });
+    // The TTL is long so that moving the clock doesn't expire the lease.
+    const worker = await scene.open({ ttl: '1h' });
+    const { host } = worker.tables;
+    const commit = host.commit.bind(host);
+    vi.spyOn(host, 'commit').mockImplementationOnce(async (request) => {
+      await commit({ ...request, onCommit: nothing });
+      worker.advance(60_000);
+      return await hang();
+    });
+    const handler = (_: undefined, job: Job<unknown, number>) => job.saveCheckpoint(1);
+    const options = { initialCheckpoint: 0, retries: 2, backoff: '1h', timeout: '1m' } as const;
+    worker.holdfast.defineJob(JOB, handler, options);
+    await until('the timeout', async () => (await readRow(own, 'a')).error);
+    assert.equal((await readRow(own, 'a')).failures, 1);
+    await untilJob('a', 'waiting');
   },
   async "going back to an earlier checkpoint doesn't reset the crash count or postpone a stall"(
     scene,
