@@ -69,7 +69,7 @@ export class Network {
         return await run.call(this, runBody, keys).finally(network.#afterTransaction);
       };
       const fail = (error: unknown) => {
-        if (hasArrived) return { kind: 'error', error };
+        if (hasArrived) return { kind: 'error', error } as const;
         // The transaction has to fail by itself, or it would keep its share of the pool.
         this.driver.transact = () => Promise.reject(error);
         return run.call(this, body, keys);

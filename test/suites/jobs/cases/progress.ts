@@ -64,8 +64,8 @@ export const PROGRESS_CASES: Case[] = cases([], {
       return await hang();
     });
     const handler = (_: undefined, job: Job<unknown, number>) => job.saveCheckpoint(1);
-    const options = { initialCheckpoint: 0, retries: 2, backoff: '1h', timeout: '1m' } as const;
-    worker.holdfast.defineJob(JOB, handler, options);
+    const options = { retries: 2, backoff: '1h', timeout: '1m' } as const;
+    worker.holdfast.defineJob(JOB, handler, { ...options, initialCheckpoint: 0 });
     await until('the timeout', async () => (await readRow(own, 'a')).error);
     assert.equal((await readRow(own, 'a')).failures, 1);
     await untilJob('a', 'waiting');

@@ -1,10 +1,10 @@
 /** Checks that jobs don't leave timers, connections, or rows behind, and don't open connections that they can't use. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { vi } from 'vitest';
 import { select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { nothing } from '../../database/scene.ts';
-import { holdNext } from '../keys.ts';
-import { type Case, cases, fail, JOB, until } from '../scene.ts';
+import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 export const RESOURCE_CASES: Case[] = cases([], {
   async "a pending retry and an idle connection don't keep the process alive"({ open, holdfast }) {
@@ -19,15 +19,22 @@ export const RESOURCE_CASES: Case[] = cases([], {
   },
   async "close deletes the worker's row even if a renewal is in flight"({ open, own }) {
     const replica = await open();
-    const { namespace } = own.tables;
-    const readWorkers = () => own.tables.run([select('workers', { where: { namespace } })], {});
     await replica.holdfast.defineJob(JOB, nothing).enqueueAndWait();
-    const renewal = holdNext(replica, /"kind":"put","table":"workers"/);
+    const renewal = new Stop();
+    let arrival: Promise<unknown> | undefined;
+    replica.intercept = (text, send) => {
+      if (arrival || !text.includes('"kind":"put","table":"workers"')) return send();
+      // Another replica delivers the request, because closing can't recall one that has been sent.
+      arrival = renewal.wait().then(() => own.tables.send(JSON.parse(text)));
+      return arrival;
+    };
     await renewal.reached;
     const closing = replica.holdfast.close();
-    await readWorkers();
-    await Promise.all([renewal.resume(), closing]);
-    assert.deepEqual(await readWorkers(), [[]]);
+    await Promise.race([closing, sleep(300)]);
+    renewal.release();
+    await Promise.all([arrival, closing]);
+    const { namespace } = own.tables;
+    assert.deepEqual(await own.tables.run([select('workers', { where: { namespace } })], {}), [[]]);
   },
   async "a serverless function doesn't open a connection to listen for a result"(scene) {
     const replica = await scene.open({ serverless: true });

@@ -239,12 +239,12 @@ export const WORKER_CASES: Case[] = [
       let renewals = 0;
       replica.intercept = (text, send) =>
         RENEWAL.test(text) ? send().finally(() => renewals++) : send();
-      const handler = async (_: undefined, job: Job<number>) => {
+      const handler = async (_: undefined, job: Job<unknown, number>) => {
         await job.saveCheckpoint(1, () => replica.skipAhead(LONG.ttl / 2));
         return renewals;
       };
       const jobs = replica.holdfast.defineJob(JOB, handler, { initialCheckpoint: 0 });
-      assert.notEqual(await jobs.enqueueAndWait(), 0);
+      assert.notEqual(await jobs.enqueueAndWait(undefined), 0);
     },
     async "an error just after an outage has expired the lease doesn't count against the job"({
       open,
