@@ -71,12 +71,17 @@ export class Caller {
     this.#request = request;
   }
 
-  /** Makes the call, unless the row has changed since `before`. Returns the latest row. */
-  call(before: EffectRow | undefined): Promise<EffectRow | undefined> {
+  /**
+   * Makes the call, unless the row has changed since `before`. Returns the latest row. In a burst, a call can wait a long
+   * time for its turn, so `isStillAllowed` gets the last word.
+   */
+  call(before: EffectRow | undefined, isStillAllowed = () => true): Promise<EffectRow | undefined> {
     const { shutdown } = this.#services;
     const { limits, draining, key } = this.#request;
     const intendAndCall = async () => {
-      const { row, isOwn } = await this.#inTurn(() => this.#intend(before));
+      const { row, isOwn } = await this.#inTurn(async () =>
+        isStillAllowed() ? await this.#intend(before) : { row: before, isOwn: false },
+      );
       if (!row || !isOwn) return row;
       const intent = { row, before };
       const leftMs = row.deadline_at - this.#tables.now();
