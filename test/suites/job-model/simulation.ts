@@ -135,7 +135,7 @@ async function runEvent(event: Event): Promise<void> {
   if (running) await failIfHung('An event', running);
 }
 
-/** Simulated time stands still while we await `step`. If it's waiting for a later event, this throws instead of hanging. */
+/** Simulated time is frozen while we await `step`. If it's waiting for a later event, this throws instead of hanging. */
 export async function failIfHung<T>(what: string, step: T): Promise<Awaited<T>> {
   let timer: NodeJS.Timeout | undefined;
   const hang = new Promise<never>((_, reject) => {
