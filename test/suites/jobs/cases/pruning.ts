@@ -8,7 +8,7 @@ import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { newJob } from '../../../../packages/holdfast/src/jobs/job-rows.ts';
 import { insert, select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { HOUR_MS, holdNext, KEY, keyed, readRow } from '../keys.ts';
+import { HOUR_MS, holdNext, KEY, keyed, readRow, untilDispatched } from '../keys.ts';
 import type { Replica } from '../replica.ts';
 import { type Case, COMMIT, cases, fail, JOB, RESPONSE, range, Stop, until } from '../scene.ts';
 
@@ -80,6 +80,15 @@ const JOB_CASES = cases([], {
     holdfast.defineJob(JOB, nothing);
     await check;
     await Promise.all([deletion.resume(), enqueuing]);
+    await untilJob('b', 'completed');
+  },
+  async "queued jobs are only checked once, even if their key's holder has just finished"(scene) {
+    const { holdfast, changeRow, untilJob } = scene;
+    await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+    await changeRow('a', { state: 'completed', has_key: true, check_at: Date.now() + HOUR_MS });
+    holdfast.defineJob(JOB, nothing);
+    await untilDispatched(scene.own);
+    await changeRow('a', { check_at: 0 });
     await untilJob('b', 'completed');
   },
   async "a coalesced job doesn't return the result of a later job with the absorbing job's ID"(

@@ -27,26 +27,15 @@ interface Consumer {
 
 interface Front {
   readonly next: readonly JobInLine[];
-  /**
-   * The keys that a finished job still has. We can't count on that job's own flag to pass them on,
-   * because the job is deleted if its ID gets reused.
-   */
+  /** The keys that a finished job still has. That job's own flag will pass them on. */
   readonly notFreed: readonly string[];
 }
 
 type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
 type JobInLine = Pick<JobRow, (typeof IN_LINE)[number]>;
 
-const FLAGGED = ['key', 'ordering_hash'] as const;
-const IN_LINE = [
-  ...FLAGGED,
-  'state',
-  'due_at',
-  'updated_at',
-  'has_key',
-  'ticket',
-  'position',
-] as const;
+const FLAGGED = ['key', 'ordering_hash', 'state'] as const;
+const IN_LINE = [...FLAGGED, 'due_at', 'updated_at', 'has_key', 'ticket', 'position'] as const;
 /** After this many attempts, we leave the flags claimed, so they become due again later. */
 const GRANT_TRIES_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */
@@ -101,9 +90,11 @@ export class Dispatcher {
     const check_id = randomId();
     const claimed = await this.#claim(check_id);
     const hashes = [...new Set(claimed.map((job) => job.ordering_hash!))];
+    const retired = claimed.filter(({ state }) => state === 'retired');
+    const retiredHashes = new Set(retired.map((row) => row.ordering_hash!));
     const unsettled: string[] = [];
     for (const batch of inBatches(hashes, KEYS_PER_READ))
-      unsettled.push(...(await this.#settle(batch)));
+      unsettled.push(...(await this.#settle(batch, retiredHashes)));
     const key = claimed
       .filter((job) => !unsettled.includes(job.ordering_hash!))
       .map((job) => job.key);
@@ -142,8 +133,15 @@ export class Dispatcher {
     return rows;
   }
 
-  /** Gives each free key to its first job. Returns the keys for which that may not have worked, or isn't possible yet. */
-  async #settle(hashes: readonly string[]): Promise<readonly string[]> {
+  /**
+   * Gives each free key to its first job, and returns the keys for which that may not have worked.
+   * A key with a retired row is also returned if a finished job still has it, because that job is
+   * about to be deleted along with its flag.
+   */
+  async #settle(
+    hashes: readonly string[],
+    retiredHashes: ReadonlySet<string>,
+  ): Promise<readonly string[]> {
     const unsettled: string[] = [];
     let left = hashes;
     for (let tries = 0; tries < GRANT_TRIES_MAX; tries++) {
@@ -152,7 +150,7 @@ export class Dispatcher {
         await this.#loops.delayed.runOnce();
         continue;
       }
-      unsettled.push(...found.notFreed);
+      unsettled.push(...found.notFreed.filter((hash) => retiredHashes.has(hash)));
       if (await this.#grant(found.next)) return unsettled;
       left = found.next.map((job) => job.ordering_hash!);
     }
