@@ -29,7 +29,7 @@ const WORKER = new URL('./job-model/worker.ts', import.meta.url);
 export const experiment: Experiment = {
   about:
     'Random sequences of job and operator actions keep every promise of a model, on four databases',
-  needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql', mariadbd: 'mariadb-server' },
   async run(context) {
     const tasks = listTasks(context);
     const [results, control]: [Record<string, Results[string]>, Record<string, Results[string]>] = [
