@@ -15,6 +15,8 @@ import { Process, type Simulation, type Trap } from './simulation.ts';
 
 interface Message<T> {
   readonly kind: 'read' | 'write' | 'renewal' | 'sweep' | 'transaction';
+  /** Marks a write that has more rows to go. The server continues with those even if the sender is frozen. */
+  readonly isPartial?: boolean;
   /** `isLost` asks a transaction to roll back at its last moment. */
   perform(isLost: boolean): Promise<T>;
 }
@@ -86,20 +88,24 @@ export class Network {
 
   /** Leaves out dedicated connections, because notifications would arrive in real time. */
   #wrapStore(process: Process, store: Store): Store {
-    const runOnce: Run = (statements, isGroup) =>
+    const send = (statements: readonly Statement[], { isGroup = false, isPartial = false }) =>
       this.#send(process, {
         kind: classify(statements),
+        isPartial,
         async perform() {
           const results = await store.borrow((run) => run(statements, isGroup));
           return results.map((result, at) => replaceTime(process, statements[at]!, result));
         },
       });
+    const runOnce: Run = (statements, isGroup) => send(statements, { isGroup });
     const runRowByRow: Run = async (statements) => {
       const results = [];
       for (const statement of statements) {
-        const parts = [];
-        for (const part of this.#splitByRow(statement)) parts.push(...(await runOnce([part])));
-        results.push(parts.reduce((sum, count) => Number(sum) + Number(count)));
+        const parts = this.#splitByRow(statement);
+        const counts = [];
+        for (const part of parts)
+          counts.push(...(await send([part], { isPartial: part !== parts.at(-1) })));
+        results.push(counts.reduce((sum, count) => Number(sum) + Number(count)));
       }
       return results;
     };
@@ -108,8 +114,8 @@ export class Network {
       canNotify: false,
       borrow: (use) => use(store.insertsOneByOne ? runRowByRow : runOnce),
       join(tx) {
-        const send = store.join(tx);
-        return (statement) => (statement.kind === 'time' ? process.wall() : send(statement));
+        const run = store.join(tx);
+        return (statement) => (statement.kind === 'time' ? process.wall() : run(statement));
       },
     };
     return new Proxy(store, {
@@ -136,7 +142,7 @@ export class Network {
   }
 
   /** Schedules a request, which then schedules its response. */
-  #send<T>(process: Process, { kind, perform }: Message<T>): Promise<T> {
+  #send<T>(process: Process, { kind, isPartial, perform }: Message<T>): Promise<T> {
     if (this.starting.has(process)) return perform(false);
     const isWrite = kind === 'write' || kind === 'transaction';
     const harmlessFor = kind === 'read' || kind === 'renewal' ? process : undefined;
@@ -153,7 +159,7 @@ export class Network {
           if (isLost && kind !== 'transaction') throw lostConnection();
           const result = await perform(isLost);
           if (trap?.loses === 'response') throw lostConnection();
-          schedule(process, () => resolve(result));
+          schedule(isPartial ? undefined : process, () => resolve(result));
         } catch (error) {
           fail(error);
         }

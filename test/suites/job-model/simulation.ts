@@ -56,8 +56,13 @@ export class Simulation {
    * because a network can delay a message by seconds, but not by a month.
    */
   async skip(ms: number): Promise<void> {
-    for (const event of [...this.events])
-      if (!event.owner && this.events.delete(event)) await runEvent(event);
+    // This also visits the events that are added along the way, such as the next row of a write.
+    for (const event of this.events) {
+      if (event.owner) continue;
+      this.events.delete(event);
+      await runEvent(event);
+      await waitUntilQuiet();
+    }
     this.nowMs += ms;
   }
 
