@@ -28,10 +28,13 @@ interface Swap {
   readonly raised?: string | undefined;
 }
 
-/** The driver's default pool size. We also use it for unlimited pools. */
-const POOL_SIZE = 100;
+/**
+ * The driver's default pool has 100 connections. If a burst of transactions uses all of them, every
+ * request to a busy server gets so slow that lease renewals time out.
+ */
+const DEFAULT_POOL_SIZE_MAX = 32;
 
-export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> {
+export function mongoAdapter({ db, mongoose }: Driver, poolSize?: number): BuiltInAdapter<Session> {
   const marks = openCollection<MarkRow>(db, MARKS);
   const evictor = new Evictor(db);
   const store = new MongoStore(db, evictor);
@@ -42,7 +45,8 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
   return {
     name: 'mongodb',
     pool: db.client,
-    poolSize: db.client.options.maxPoolSize || POOL_SIZE,
+    poolSize:
+      poolSize ?? Math.min(db.client.options.maxPoolSize || Infinity, DEFAULT_POOL_SIZE_MAX),
     tracksChanges: mongoose !== undefined,
     evicts: true,
     async transaction(body, scope) {

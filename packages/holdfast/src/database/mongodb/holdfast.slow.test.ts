@@ -346,6 +346,29 @@ describe.skipIf(!installed('mongod'))(
       expect(await readCount()).toBe(30);
     });
 
+    test.each([
+      [30, 'by default', {}, {}],
+      [8, 'in a pool of ten', {}, { maxPoolSize: 10 }],
+      [38, 'with a poolSize of 40', { poolSize: 40 }, {}],
+    ])('runs %i transactions at once %s', async (expected, _, options, settings) => {
+      const { holdfast } = await open(options, settings);
+      const resumed = deferred<void>();
+      onTestFinished(() => resumed.resolve());
+      let started = 0;
+      const calls = Array.from({ length: 50 }, (_, at) =>
+        holdfast.withIdempotencyKey(`${expected}/${at}`, async () => {
+          started++;
+          await resumed.promise;
+        }),
+      );
+      await eventually(() => started >= expected, 'the first transactions');
+      await pause(500);
+      const startedAtOnce = started;
+      resumed.resolve();
+      await Promise.all(calls);
+      expect(startedAtOnce).toBe(expected);
+    });
+
     test('a scheduled run is retried if the network fails while its operation waits for a connection', async () => {
       const { holdfast, counters, add } = await open({}, { maxPoolSize: 1 });
       let runs = 0;

@@ -7,6 +7,15 @@ import { chooseDriver, type MongoDatabase, type SessionOf } from './clients.ts';
 import { failOpening } from './errors.ts';
 import { setUp } from './setup.ts';
 
+export interface MongoHoldfastOptions extends HoldfastOptions {
+  /**
+   * How many of your pool's connections Holdfast can count on. It leaves two of them free. Raise this
+   * if you need more than 30 transactions open at once. Defaults to 32, or to the client's
+   * `maxPoolSize` if that's smaller.
+   */
+  readonly poolSize?: number | undefined;
+}
+
 /**
  * Sets up Holdfast on a MongoDB database, and creates its `holdfast_*` collections. Callbacks get a
  * session, and only operations that use that session are protected.
@@ -19,10 +28,10 @@ import { setUp } from './setup.ts';
  */
 export async function createHoldfast<D extends MongoDatabase>(
   database: D,
-  options: HoldfastOptions = {},
+  options: MongoHoldfastOptions = {},
 ): Promise<Holdfast<SessionOf<D>>> {
-  checkDatabaseOptions(options, {});
+  checkDatabaseOptions(options, { poolSize: 'number' });
   const driver = await chooseDriver(database).catch(failOpening);
   await setUp(driver).catch(failOpening);
-  return await openHoldfast(adapterSource(mongoAdapter(driver)), options);
+  return await openHoldfast(adapterSource(mongoAdapter(driver, options.poolSize)), options);
 }

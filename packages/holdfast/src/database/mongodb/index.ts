@@ -5,4 +5,4 @@
 export type {} from '../../guard/index.ts';
 export type {} from '../../index.ts';
 export type { MongoDatabase, SessionOf } from './clients.ts';
-export { createHoldfast } from './holdfast.ts';
+export { createHoldfast, type MongoHoldfastOptions } from './holdfast.ts';
