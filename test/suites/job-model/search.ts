@@ -5,13 +5,14 @@ import type { Database } from './databases.ts';
 import { type Outcome, runSequence, type Sequence, sequences } from './sequence.ts';
 
 const RUNS_TO_END = 'the sequence runs to its end';
+const SHRINKS_MAX = 400;
+/** If a job never settles, every run takes many seconds, so shrinking also has a time limit. */
+const SHRINKING_MS_MAX = 300_000;
 
 export interface SearchOptions {
   /** The seed of the first sequence. Each later sequence adds one to it. */
   readonly seed: number;
   readonly actions: number;
-  /** Shrinking stops after this many runs. */
-  readonly shrinksMax?: number;
 }
 
 export interface Findings {
@@ -28,7 +29,7 @@ export async function search(database: Database, options: SearchOptions): Promis
   const findings: Findings = { sequences: 0, actions: 0, generated: {}, counts: {} };
   while (findings.actions < options.actions && !findings.failure) {
     const seed = options.seed + findings.sequences++;
-    const { first, smallest } = await check(database, { ...options, seed });
+    const { first, smallest } = await check(database, seed);
     for (const { action } of first.sequence.steps)
       findings.generated[action] = (findings.generated[action] ?? 0) + 1;
     for (const [kind, count] of Object.entries(first.counts)) {
@@ -45,14 +46,16 @@ type Run = Outcome & { readonly sequence: Sequence };
 /** Runs one sequence. If it fails, a shorter one only counts if it breaks the same promise. */
 async function check(
   database: Database,
-  { seed, shrinksMax = 400 }: SearchOptions,
+  seed: number,
 ): Promise<{ first: Run; smallest: Run | undefined }> {
   let first: Run | undefined;
   let smallest: Run | undefined;
   let runs = 0;
+  const deadlineMs = performance.now() + SHRINKING_MS_MAX;
   const property = fc.asyncProperty(sequences, async (sequence) => {
+    if (runs++ > SHRINKS_MAX || performance.now() > deadlineMs) return true;
     // A sequence that didn't run to its end may have hung for minutes, so it isn't shrunk.
-    if (runs++ > shrinksMax || first?.violation?.promise === RUNS_TO_END) return true;
+    if (first?.violation?.promise === RUNS_TO_END) return true;
     const run = { ...(await runSequence(database, sequence).catch(toOutcome)), sequence };
     first ??= run;
     if (!run.violation || run.violation.promise !== first.violation?.promise) return true;

@@ -62,7 +62,11 @@ export const BUGS = {
   },
   'any change of checkpoint resets the retries': {
     database: 'sqlite',
-    breaks: ['a failing job eventually fails'],
+    // A job that's retried forever also never settles, and either check may notice it first.
+    breaks: [
+      'a failing job eventually fails',
+      'once the faults stop, every job settles and every call returns',
+    ],
     patches: [
       [
         'worker/progress.ts',
