@@ -59,7 +59,7 @@ const ALONE = [
 const REAL_TIME = [
   'packages/etcd/src/client/channel.slow.test.ts',
   'packages/holdfast/src/backend/database/notifications.test.ts',
-  'packages/holdfast/src/backend/directory/unresponsive-owner.slow.test.ts',
+  'packages/holdfast/src/backend/directory/{conformance,unresponsive-owner}.slow.test.ts',
   'packages/holdfast/src/backend/redis/{backend,data-loss}.test.ts',
   'packages/holdfast/src/base/node/process-lock.slow.test.ts',
   'packages/holdfast/src/database/postgres/job-speed.test.ts',
@@ -73,6 +73,8 @@ const REAL_TIME = [
   'test/integration/http-locks/handler.slow.test.ts',
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
+  // When MongoDB is short of CPU time, it can stall all writes for longer than a job's lease.
+  'test/suites/jobs/bursts.slow.test.ts',
 ];
 
 /**
