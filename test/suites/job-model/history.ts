@@ -161,7 +161,7 @@ export class History {
   readonly calls: (Call & { readonly label: string })[] = [];
   readonly writes: Write[] = [];
   /** The periods in which a fault, a deployment, or a pause may have interrupted something. */
-  readonly troubles: { readonly from: number; readonly until: number }[] = [];
+  readonly troubles: { readonly from: number; until: number }[] = [];
   /** The same events as text, for people. */
   readonly lines: string[] = [];
   /** The IDs of the jobs that were listed as failed once everything had settled. */

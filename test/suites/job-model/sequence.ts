@@ -76,6 +76,8 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
 ];
 const STEPS = 64;
 const SLOW_MS = 4_000;
+/** When the faults stop, a deployment or a slow message can still be underway for this long. */
+const UNDERWAY_MS_MAX = 8_000;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
 const ROUNDS_MAX = 150;
 const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
@@ -176,7 +178,9 @@ async function stopFaults(world: World): Promise<void> {
     await skipAhead(world, 2 * inputs.MINUTE_MS);
     await letTimePass(world, 2_000);
   }
-  world.history.note('the faults stop');
+  const calmFrom = world.history.note('the faults stop') + UNDERWAY_MS_MAX;
+  // A freeze that ends early mustn't keep excusing broken promises for its full length.
+  for (const trouble of world.history.troubles) trouble.until = Math.min(trouble.until, calmFrom);
   for (const process of processes) {
     if (process.frozenUntilMs < Infinity) process.frozenUntilMs = 0;
     process.offlineUntilMs = 0;

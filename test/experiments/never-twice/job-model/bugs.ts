@@ -62,11 +62,7 @@ export const BUGS = {
   },
   'any change of checkpoint resets the retries': {
     database: 'sqlite',
-    // A job that's retried forever also never settles, and either check may notice it first.
-    breaks: [
-      'a failing job eventually fails',
-      'once the faults stop, every job settles and every call returns',
-    ],
+    breaks: ['a failing job eventually fails'],
     patches: [
       [
         'worker/progress.ts',
