@@ -62,7 +62,12 @@ export const BUGS = {
   },
   'any change of checkpoint resets the retries': {
     database: 'sqlite',
-    breaks: ['a failing job eventually fails'],
+    // If an operator's process crashes during a retry, the model allows for that retry to land at any
+    // time, so it stops counting the job's errors. It then only sees that the job never settles.
+    breaks: [
+      'a failing job eventually fails',
+      'once the faults stop, every job settles and every call returns',
+    ],
     patches: [
       [
         'worker/progress.ts',
