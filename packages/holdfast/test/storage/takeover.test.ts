@@ -244,7 +244,8 @@ describe('an owner whose directory was replaced', () => {
   test("doesn't write its final checkpoint into the new store", async () => {
     const former = await open(path);
     for (let i = 0; i < 3; i++) await former.write('k0', 'x'.repeat(1_000_000));
-    rmSync(path, { recursive: true });
+    // The owner prepares its next segment in the background, so a file can appear during the removal.
+    await vi.waitFor(() => rmSync(path, { recursive: true }));
     await nextToken(path);
     const spare = join(path, spareFile(1));
     writeFileSync(spare, 'of the new store');
