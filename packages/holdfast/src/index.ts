@@ -63,8 +63,12 @@ export type {
   JobEntry,
   JobHandle,
   JobOptions,
+  JobTypeOptions,
+  RunDueJobsOptions,
+  RunDueJobsResult,
   StopOptions,
 } from './jobs/calls.ts';
+export type { Failure, JobFailure, ScheduledRunFailure } from './jobs/failure.ts';
 export type { DatabaseScheduleOptions } from './jobs/schedules/options.ts';
 export type { Witnesses } from './model/certification.ts';
 export type { Duration } from './model/duration.ts';
@@ -78,12 +82,14 @@ export {
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type {
   BulkRetryResult,
+  CancelOptions,
   DatabaseScheduleReport,
   DatabaseSchedules,
   EffectDetails,
   EffectReport,
   EffectResolution,
   Effects,
+  JobAttempt,
   JobCounts,
   JobDetails,
   JobId,

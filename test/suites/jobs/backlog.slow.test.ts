@@ -191,7 +191,7 @@ async function addBacklog({ own: { tables } }: Scene, count: number): Promise<vo
   ];
   for (const [kind, options, columns] of kinds) {
     const ids = Array.from({ length: count }, (_, at) => `${kind} ${at}`);
-    const jobs = prepareJobs(tables, { name: JOB }, keyed(ids, options)).rows;
+    const jobs = prepareJobs(tables, { name: JOB, stored: {} }, keyed(ids, options)).rows;
     const rows = jobs.map((job) => ({ ...job, ticket: 0, check_at: null, ...columns }));
     for (const batch of inBatches(rows, tables.host.requireStore().insertRowsMax))
       await tables.run([insert('jobs', batch)], {});

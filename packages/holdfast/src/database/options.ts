@@ -11,6 +11,7 @@ import {
   type LockProvider,
 } from '../guard/grants/guard-options.ts';
 import type { FenceOptions } from '../guard/guard.ts';
+import { checkPayloadLimit } from '../jobs/values.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
@@ -66,6 +67,13 @@ export interface HoldfastOptions
    */
   readonly retention?: Duration | undefined;
   /**
+   * The maximum size of a job's payload, and of its result, as JSON. It can be up to 64 MiB, and
+   * `createHoldfast` throws if the database can't store that much. The default is 4 MiB, or as much
+   * as the database can store if that's less.
+   * @beta
+   */
+  readonly payloadBytesMax?: number | undefined;
+  /**
    * Makes `tx` the current transaction for code that finds its transaction through async context.
    * You don't need this option with Sequelize, MikroORM, or Mongoose.
    */
@@ -116,6 +124,7 @@ const OPTIONS: OptionNames<Omit<HoldfastOptions, keyof GuardOptions>> = {
   ...CLIENT_OPTIONS,
   idleTimeout: true,
   retention: true,
+  payloadBytesMax: 'number',
   context: true,
   retryTransaction: 'boolean',
 };
@@ -146,6 +155,7 @@ export function checkDatabaseOptions<T extends HoldfastOptions>(
   const { idleTimeout } = options;
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
     throw invalidArgument('`idleTimeout` must be greater than 0.');
+  checkPayloadLimit(options.payloadBytesMax);
   // A lock name pattern would be mistaken for a directory path, and each machine would silently get
   // its own locks.
   if (typeof locks === 'string' && locks.includes('{name}'))

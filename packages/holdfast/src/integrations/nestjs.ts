@@ -58,15 +58,19 @@ export interface HoldfastModuleOptions
 
 type Callback = (...args: unknown[]) => unknown;
 
+type FailureOption = { readonly onFailure?: ((...args: never) => unknown) | undefined };
+
 type Definition =
   | {
       readonly decorator: 'Cron' | 'DatabaseCron';
       readonly cron: Recurrence;
-      readonly options: CronOptions;
+      readonly options: CronOptions & FailureOption;
     }
   | {
       readonly decorator: 'DefineJob';
-      readonly options: JobOptions & Pick<CronOptions, 'name' | 'disabled' | 'follow'>;
+      readonly options: Omit<JobOptions, 'onFailure'> &
+        FailureOption &
+        Pick<CronOptions, 'name' | 'disabled' | 'follow'>;
     };
 
 type DecoratedMethod = Definition & { readonly method: string | symbol };
@@ -100,22 +104,23 @@ export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
 
 /**
  * Runs a method in a transaction on a schedule, and commits each run exactly once, like `holdfast.schedule`. The method receives
- * the transaction and the `DatabaseScheduledRun`.
+ * the transaction and the `DatabaseScheduledRun`. In `onFailure`, `this` is the provider.
  */
 export function DatabaseCron(
   cron: Recurrence,
-  options: DatabaseScheduleOptions & Pick<CronOptions, 'name' | 'disabled'>,
+  options: DatabaseScheduleOptions<never> & Pick<CronOptions, 'name' | 'disabled'>,
 ): MethodDecorator {
   return decorate({ decorator: 'DatabaseCron', cron, options });
 }
 
 /**
  * Makes a method the handler of a job type, like `holdfast.defineJob`. The method receives the payload (or with `cron`, the scheduled
- * run), and then the `Job`.
+ * run), and then the `Job`. In `onFailure`, `this` is the provider.
  */
 export function DefineJob(
   name: string,
-  options: (JobOptions | CronJobOptions) & Pick<CronOptions, 'disabled' | 'follow'> = {},
+  options: (JobOptions<unknown, never, never> | CronJobOptions<unknown, never>) &
+    Pick<CronOptions, 'disabled' | 'follow'> = {},
 ): MethodDecorator {
   return decorate({ decorator: 'DefineJob', options: { ...options, name } });
 }
@@ -196,13 +201,17 @@ export class HoldfastModule {
       instances.add(wrapper.instance);
     }
     for (const instance of instances)
-      for (const one of findMethods(instance))
-        this.#start(one, (...args) => instance[one.method]!(...args));
+      for (const one of findMethods(instance)) this.#start(one, instance);
   }
 
-  #start(definition: Definition, method: Callback): void {
+  #start(definition: DecoratedMethod, instance: Record<string | symbol, Callback>): void {
     const { client, holdfast } = this.#resources;
-    const { name, disabled: _, follow, ...options } = definition.options;
+    const { name, disabled: _, follow, onFailure, ...others } = definition.options;
+    const method: Callback = (...args) => instance[definition.method]!(...args);
+    const options = {
+      ...others,
+      ...(onFailure && { onFailure: (onFailure as Callback).bind(instance) }),
+    };
     if (follow && !holdfast?.canFollow)
       throw invalidArgument(
         `@${definition.decorator} "${name}" uses the follow option. Pass HoldfastModule.forRootAsync a \`database\` that was created with { follow: followQueries() }.`,

@@ -6,7 +6,8 @@ import type { Recurrence } from '../client/schedule/expression.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import type { Duration } from '../model/duration.ts';
 import type { JobOperations } from '../model/job-operations.ts';
-import type { DatabaseWaitOptions, JobDetails, TriggerOptions } from '../model/jobs.ts';
+import type { DatabaseWaitOptions, JobDetails, JobId, TriggerOptions } from '../model/jobs.ts';
+import type { JobFailure } from './failure.ts';
 import type { DatabaseScheduleOptions } from './schedules/options.ts';
 
 /**
@@ -121,7 +122,7 @@ export interface Job<Tx, Checkpoint = undefined> {
    */
   readonly signal: AbortSignal;
   /**
-   * Saves the job's progress, so that a later attempt resumes from here. Whatever `callback` writes through `tx` commits together
+   * Saves a checkpoint, so that a later attempt resumes from here. Whatever `callback` writes through `tx` commits together
    * with the checkpoint. During a shutdown, it commits and then throws `closed`, and another worker takes over.
    * It requires the `initialCheckpoint` option. If you only need the transactions, use `null` for both checkpoints.
    * @example await job.saveCheckpoint(page + 1, (tx) => insertPage(tx, page));
@@ -153,10 +154,17 @@ export interface Job<Tx, Checkpoint = undefined> {
    * @example if (response.status === 429) throw job.snooze('30s');
    */
   snooze(delay: Duration): never;
+  /**
+   * Reports how far along the job is, as a percentage that's rounded to a whole number from 0 to 100. It doesn't affect retries.
+   * The value is saved in the background at most twice a second, so you can call this in a tight loop.
+   * @beta
+   * @example job.updateProgress((100 * done) / total);
+   */
+  updateProgress(percent: number): void;
 }
 
 /**
- * Sets a job's ID, when it runs, and its ordering key. If the ID already exists, the other options
+ * Sets a job's ID, when it runs, and its keys. If the ID already exists, the other options
  * have no effect.
  */
 export interface EnqueueOptions {
@@ -171,6 +179,12 @@ export interface EnqueueOptions {
   readonly runAt?: Date | undefined;
   /** Jobs of this type that share a key run one at a time, in the order they were enqueued. It can be up to 512 characters long. */
   readonly orderingKey?: string | undefined;
+  /**
+   * Skips this job while another one of this type with the same key is unfinished, whatever its payload. You get that job's ID
+   * instead. The key is free again once the job completes, fails, or is cancelled. It can be up to 512 characters long.
+   * @beta
+   */
+  readonly uniqueKey?: string | undefined;
 }
 
 /** One job in the list that you pass to `enqueueMany`. */
@@ -179,8 +193,9 @@ export type JobEntry<Payload> = EnqueueOptions &
 
 /** The result of `enqueue`. */
 export interface EnqueueResult {
+  /** The job's ID. If an unfinished job had the same `uniqueKey`, this is that job's ID. */
   readonly id: string;
-  /** False if a job with this ID already existed, in which case nothing changed. */
+  /** False if a job with this ID or unique key already existed, in which case nothing changed. */
   readonly created: boolean;
 }
 
@@ -192,13 +207,29 @@ export interface EnqueueManyResult {
   readonly created: number;
 }
 
+/** The options that also apply in a process that only enqueues jobs. @beta */
+export interface JobTypeOptions {
+  /**
+   * Whether a finished job keeps its payload until the job is pruned. With `false`, the payload is erased as soon as the job
+   * completes or is cancelled, and the job's history leaves out error messages. A failed job keeps its payload, so that you can retry it.
+   * @beta
+   * @default true
+   */
+  readonly keepPayload?: boolean | undefined;
+}
+
 /** Options for `defineJob`. */
-export interface JobOptions<Checkpoint = unknown> {
+export interface JobOptions<Checkpoint = unknown, Tx = unknown, Payload = unknown>
+  extends JobTypeOptions {
   /** What `job.checkpoint` is until the job saves one, as JSON. It enables `job.saveCheckpoint`, and gives checkpoints their type. */
   readonly initialCheckpoint?: Checkpoint | undefined;
   /** The maximum number of jobs of this type that each process runs at once. @default 5 */
   readonly concurrency?: number | undefined;
-  /** How many times to retry when the handler throws. The count resets whenever the job makes progress. @default 3 */
+  /**
+   * How many times to retry when the handler throws. The count resets whenever the job saves a new checkpoint or completes an
+   * effect. If you don't set this, a job also keeps retrying for as long as an unanswered effect's `idempotentFor` window is open.
+   * @default 3
+   */
   readonly retries?: number | undefined;
   /** The delay before the first retry. It doubles with each retry, up to an hour. @default '1s' */
   readonly backoff?: Duration | undefined;
@@ -220,16 +251,47 @@ export interface JobOptions<Checkpoint = unknown> {
    * Whether this process picks up jobs in the background. Defaults to `true`, except in a
    * serverless function.
    *
-   * With `false`, it only runs the jobs that it passes to `enqueueAndWait`, plus any earlier jobs
+   * With `false`, it only runs jobs during `runDueJobs`, and the ones that it passes to `enqueueAndWait`, plus any earlier jobs
    * with the same ordering key. The process can then exit on its own.
    */
   readonly worker?: boolean | undefined;
+  /**
+   * Runs when a job finally fails, including after a timeout or its last crash, on whichever worker is alive. Its writes through
+   * `tx` commit exactly once, in the transaction that marks the job as failed. It doesn't run for a cancelled or in-doubt job.
+   *
+   * If it throws or takes longer than a minute, it's retried. After ten attempts, the job fails without it.
+   * @beta
+   * @example onFailure: (tx, { payload, error }) => markFailed(tx, payload.reportId, error)
+   */
+  readonly onFailure?: ((tx: Tx, failure: JobFailure<Payload>) => unknown) | undefined;
+}
+
+/** Options for `runDueJobs`. @beta */
+export interface RunDueJobsOptions {
+  /**
+   * How long the call may run. No new jobs start in the last fifth of this time, and any that are still running at the end are
+   * handed over to the next call or another worker. If a job has run for nearly the whole call without a commit, that counts as
+   * a timeout error instead.
+   * @default '1m'
+   */
+  readonly timeout?: Duration | undefined;
+}
+
+/** Counts the jobs and scheduled runs that this process worked on during `runDueJobs`. @beta */
+export interface RunDueJobsResult {
+  readonly completed: number;
+  readonly failed: number;
+  readonly inDoubt: number;
+  /** How many attempts ended with the job set to run again, because of an error, a snooze, or the timeout. */
+  readonly rescheduled: number;
+  /** True if the call ran out of time, so more jobs may be due. */
+  readonly hasTimedOut: boolean;
 }
 
 /** Options for `defineJob` when the job runs on a cron schedule. */
-export interface CronJobOptions<Checkpoint = unknown>
-  extends Omit<JobOptions<Checkpoint>, 'worker' | 'coalesce'>,
-    Omit<DatabaseScheduleOptions, keyof JobOptions> {
+export interface CronJobOptions<Checkpoint = unknown, Tx = unknown>
+  extends Omit<JobOptions<Checkpoint>, 'coalesce' | 'keepPayload' | 'onFailure'>,
+    Omit<DatabaseScheduleOptions<Tx>, Exclude<keyof JobOptions, 'onFailure'>> {
   readonly cron: Recurrence;
 }
 
@@ -277,7 +339,7 @@ export interface JobHandle<Tx, Payload = void, Result = unknown, Checkpoint = un
   /**
    * Enqueues a list of jobs in batches. Jobs that share an ordering key run in the order of the list. Without `tx`, a call
    * that fails may have stored some of the jobs, so give them IDs if you're going to retry it. For a long list, the result is
-   * too large to store, so don't return it from `job.complete` or `withIdempotencyKey`.
+   * too large for `withIdempotencyKey` to store, so don't return it from there.
    * @example await imports.enqueueMany(files.map((file) => ({ payload: { file }, id: file })));
    */
   enqueueMany(
@@ -342,6 +404,15 @@ export interface DatabaseSchedule {
   stop(options?: StopOptions): Promise<void>;
 }
 
+/** @internal */
+export interface JobCalendar {
+  /** Throws `unsupported` unless the instance uses a test backend, because it would otherwise run other processes' jobs early. */
+  now(): number;
+  skipTo(atMs: number): void;
+  /** Returns the first job that becomes due after this time, among the job types that have a handler here. */
+  findNext(afterMs: number): Promise<(JobId & { readonly dueAtMs: number }) | undefined>;
+}
+
 export interface JobCalls<Tx> extends JobOperations {
   /**
    * Runs `callback` in a transaction that commits at most once for this key. Later and concurrent
@@ -381,6 +452,7 @@ export interface JobCalls<Tx> extends JobOperations {
    */
   defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
+    options?: JobTypeOptions,
   ): JobHandle<Tx, Payload, Result, Checkpoint>;
   // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
   /**
@@ -394,12 +466,12 @@ export interface JobCalls<Tx> extends JobOperations {
   defineJob<Checkpoint = undefined>(
     name: string,
     handler: (run: DatabaseScheduledRun, job: Job<Tx, NoInfer<Checkpoint>>) => unknown,
-    options: CronJobOptions<Checkpoint>,
+    options: CronJobOptions<Checkpoint, Tx>,
   ): DatabaseSchedule;
   /**
    * Defines a job type, and makes this process a worker for it. If a worker crashes, another one resumes the job from its last
    * checkpoint. The payload's type comes from the handler's first parameter, the result's from its return value, and the
-   * checkpoint's from `initialCheckpoint`. All three are stored as JSON, up to 64 KiB each.
+   * checkpoint's from `initialCheckpoint`. All three are stored as JSON. By default, the payload and the result can be 4 MiB each, and a checkpoint 64 KiB.
    * @example
    * const imports = holdfast.defineJob('import', async (payload: { file: string }, job) => {
    *   for (let page = job.checkpoint; page < 20; page++)
@@ -409,7 +481,7 @@ export interface JobCalls<Tx> extends JobOperations {
   defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
     handler: (payload: Payload, job: Job<Tx, NoInfer<Checkpoint>>) => Result,
-    options?: JobOptions<Checkpoint>,
+    options?: JobOptions<Checkpoint, Tx, NoInfer<Payload>>,
   ): JobHandle<Tx, Payload, Awaited<Result>, Checkpoint>;
   /**
    * Runs the callback in a transaction on a cron schedule. Register it on every replica, and each run's writes commit exactly
@@ -421,6 +493,19 @@ export interface JobCalls<Tx> extends JobOperations {
     name: string,
     when: Recurrence,
     callback: (tx: Tx, run: DatabaseScheduledRun) => unknown,
-    options?: DatabaseScheduleOptions,
+    options?: DatabaseScheduleOptions<Tx>,
   ): DatabaseSchedule;
+  /**
+   * Runs the jobs and scheduled runs that are due, and resolves when there are none left or `timeout` expires. Use it where
+   * nothing can run in the background, such as a serverless function that's called by a cron request. It covers every job type
+   * and schedule that this instance has a handler for, and it's safe next to workers and other such calls.
+   *
+   * It doesn't wait for delayed jobs or for retries that are backing off. If the database is still unreachable when `timeout`
+   * expires, it throws `unavailable`.
+   * @beta
+   * @example const { completed, failed } = await holdfast.runDueJobs({ timeout: '50s' });
+   */
+  runDueJobs(options?: RunDueJobsOptions): Promise<RunDueJobsResult>;
+  /** Lets `holdfast/testing` skip ahead to the next delayed job or retry. @internal */
+  readonly jobCalendar: JobCalendar;
 }

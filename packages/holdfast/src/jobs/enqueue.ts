@@ -9,10 +9,11 @@ import { checkOptions } from '../model/options.ts';
 import type { JobEntry } from './calls.ts';
 import type { Limits } from './host.ts';
 import { generateJobId } from './job-ids.ts';
-import { newJob } from './job-rows.ts';
+import { type JobChange, newJob } from './job-rows.ts';
+import { LARGE, toValueColumns } from './large-values.ts';
 import { ENQUEUE_OPTIONS, parseEnqueueOptions } from './ordering/options.ts';
 import { GRACE_MS, type JobIdentity, toRetired, toRetiredKey } from './retention.ts';
-import type { JobRow } from './store/schema.ts';
+import { type JobRow, SMALL_JOB_COLUMNS } from './store/schema.ts';
 import {
   type AnyRow,
   insert,
@@ -21,28 +22,38 @@ import {
   READ_TIME,
   remove,
   type Statement,
+  type Steps,
   select,
 } from './store/statements.ts';
 import { BATCH_ROWS, inBatches, type SendOptions, type Tables } from './store/tables.ts';
+import { blockLateInserts, type Duplicates, findKeyHolders } from './unique-keys.ts';
 import { encodePayload, ensureSamePayload, type StoredPayload } from './values.ts';
 
 /** Until the job is stored, `due_at` is only an estimate if it has `delayMs`, and `ticket` is missing. */
 export type NewJob = NewRow<JobRow> & JobIdentity & StoredPayload & { readonly delayMs?: number };
 export type JobList = Iterable<JobEntry<unknown>>;
 type Insert = Extract<Statement, { kind: 'insert' }>;
-type Steps<T> = Generator<Statement, T, unknown>;
 
 const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at'] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 
-interface Comparison {
-  readonly missing: readonly NewJob[];
-  readonly duplicates: JobIdentity[];
+/** A job type's name, and the columns that its options set in each job. */
+export interface JobType {
+  readonly name: string;
+  readonly stored: JobChange;
+}
+
+/** What the steps of one call share. */
+interface Insertion {
+  readonly tables: Tables;
+  readonly duplicates: Duplicates;
+  readonly isInTransaction: boolean;
 }
 
 /** Databases limit how long a statement can be. */
 const BATCH_PAYLOAD_LENGTH = 500_000;
-const ROUNDS_MAX = 3;
+/** A job that has our unique key can finish in between our insert and our read, and on a busy key, that may happen repeatedly. */
+const ROUNDS_MAX = 30;
 const EXPECTED_LIST = 'Expected enqueueMany([{ payload, id }, …], options).';
 const ENTRY_OPTIONS = { ...ENQUEUE_OPTIONS, payload: true } as const;
 
@@ -53,7 +64,7 @@ const ENTRY_OPTIONS = { ...ENQUEUE_OPTIONS, payload: true } as const;
  */
 export function prepareJobs(
   tables: Tables,
-  { name, parent }: { readonly name: string; readonly parent?: JobId | undefined },
+  { name, stored, parent }: JobType & { readonly parent?: JobId | undefined },
   jobs: JobList,
 ): { ids: string[]; rows: NewJob[] } {
   if (!(Symbol.iterator in Object(jobs))) throw invalidArgument(EXPECTED_LIST);
@@ -64,7 +75,7 @@ export function prepareJobs(
         parent_id: parent.id,
       }
     : {};
-  const common = { enqueue_id: randomId(), due_at: tables.calendarNow(), ...origin };
+  const common = { enqueue_id: randomId(), due_at: tables.calendarNow(), ...stored, ...origin };
   const rows = new Map<string, NewJob>();
   const ids: string[] = [];
   for (const job of jobs) {
@@ -73,12 +84,11 @@ export function prepareJobs(
     checkOptions(job, ENTRY_OPTIONS);
     const { id = generateJobId(common.due_at), payload } = job;
     ids.push(id);
-    const row: NewJob = Object.assign(
-      newJob(tables, { name, id }),
-      common,
-      encodePayload(payload, id),
-      parseEnqueueOptions(tables, name, job),
-    );
+    const encoded = encodePayload(payload, id, tables.payloadBytesMax);
+    const row: NewJob = Object.assign(newJob(tables, { name, id }), common, encoded, {
+      ...toValueColumns('payload', encoded.payload),
+      ...parseEnqueueOptions(tables, name, job),
+    });
     const first = rows.get(id);
     if (first) ensureSamePayload(first, row);
     else rows.set(id, row);
@@ -86,19 +96,17 @@ export function prepareJobs(
   return { ids, rows: [...rows.values()] };
 }
 
-/** Returns the stored jobs that already had one of the IDs. All the other jobs were new. */
 export async function storeJobs(
   tables: Tables,
   rows: readonly NewJob[],
   limits: Limits,
-): Promise<JobIdentity[]> {
-  // For a list, read first, so that a duplicate ID with a different payload is caught before
-  // anything is stored.
-  const steps = insertJobs(tables, sortForAutocommit(rows), { readsFirst: rows.length > 1 });
-  const sendInsert = createInserter(tables, limits);
+): Promise<Duplicates> {
+  const insertion = { tables, duplicates: new Map(), isInTransaction: false };
+  const unanswered = new Set<string>();
+  const sendInsert = createInserter(tables, limits, unanswered);
   let hasStored = false;
   try {
-    return await runSteps(steps, async (statement) => {
+    await runSteps(insertJobs(insertion, rows), async (statement) => {
       if (statement.kind === 'insert') {
         const count = await sendInsert(statement);
         hasStored = true;
@@ -109,6 +117,9 @@ export async function storeJobs(
       const sent = statement.kind === 'select' ? { ...statement, isConfirmed: true } : statement;
       return (await tables.run([sent], limits))[0];
     });
+    const inFlight = rows.filter(({ key }) => unanswered.has(key));
+    await blockLateInserts(tables, { rows: inFlight, duplicates: insertion.duplicates }, limits);
+    return insertion.duplicates;
   } catch (error) {
     const isRejected = rows.length === 1 && HoldfastError.is(error, 'idempotency-conflict');
     throw hasStored && !isRejected ? withOutcome(error, 'unknown') : error;
@@ -117,14 +128,20 @@ export async function storeJobs(
 
 /**
  * Returns a function that sends one call's inserts. After a lost response or a partial count, we don't know which of the jobs
- * were stored. Inserting them again is only harmless while their rows would still be there.
+ * were stored. Inserting them again is only harmless while their rows would still be there. The function adds a row's key to
+ * `unanswered` if its insert gets no response.
  */
-function createInserter(tables: Tables, limits: Limits): (statement: Insert) => Promise<number> {
+function createInserter(
+  tables: Tables,
+  limits: Limits,
+  unanswered: Set<string>,
+): (statement: Insert) => Promise<number> {
   const { clock } = tables.host;
   const firstSentAtMs = new Map<string, number>();
-  return (statement) =>
-    tables.retry({ ...limits, lane: 'insert jobs' }, async (left) => {
-      const rows = statement.rows as readonly (JobId & JobIdentity & AnyRow)[];
+  return (statement) => {
+    const rows = statement.rows as readonly (JobId & JobIdentity & AnyRow)[];
+    const isLarge = rows.some((row) => row.large_payload);
+    return tables.retry({ ...limits, lane: 'insert jobs', isLarge }, async (left) => {
       const earlierMs = firstSentAtMs.get(rows[0]!.key);
       if (earlierMs !== undefined) await ensureNotGone(tables, { rows, earlierMs }, left);
       const sentAtMs = earlierMs ?? clock.now();
@@ -135,11 +152,13 @@ function createInserter(tables: Tables, limits: Limits): (statement: Insert) => 
         return count;
       } catch (error) {
         isUnsure = Object(error).outcome === 'unknown';
+        if (isUnsure) for (const { key } of rows) unanswered.add(key);
         throw error;
       } finally {
         if (isUnsure) for (const { key } of rows) firstSentAtMs.set(key, sentAtMs);
       }
     });
+  };
 }
 
 /** Throws if jobs that may have been inserted at `earlierMs` could have been pruned since, or if a newer job has taken one's ID. */
@@ -158,66 +177,77 @@ async function ensureNotGone(
   throw new HoldfastError('not-found', text, { outcome: 'unknown' });
 }
 
-/**
- * Reads first, because inserting a duplicate may lock the existing row until the transaction
- * finishes.
- */
 export function storeJobsWithin(
   tables: Tables,
   rows: readonly NewJob[],
   tx: unknown,
-): JobIdentity[] | Promise<JobIdentity[]> {
+): Duplicates | Promise<Duplicates> {
   const store = tables.host.requireStore();
   const send = store.join(tx);
-  const steps = insertJobs(tables, sortByKey(rows), { readsFirst: true });
-  if (!store.isSynchronous) return runSteps(steps, send);
-  let step = steps.next();
-  while (!step.done) step = steps.next(send(step.value));
-  return step.value;
+  const duplicates: Duplicates = new Map();
+  const steps = insertJobs({ tables, duplicates, isInTransaction: true }, rows);
+  if (!store.isSynchronous) {
+    // A confirmed read asks for what's committed right now, which the transaction's snapshot may not show.
+    const sendAnywhere = async (statement: Statement) =>
+      statement.kind === 'select' && statement.isConfirmed
+        ? (await tables.run([statement], { isCall: true }))[0]
+        : await send(statement);
+    return runSteps(steps, sendAnywhere).then(() => duplicates);
+  }
+  for (let step = steps.next(); !step.done; ) step = steps.next(send(step.value));
+  return duplicates;
 }
 
 /** Two transactions that insert in the same order can't deadlock. */
 function sortByKey(rows: readonly NewJob[]): NewJob[] {
-  return rows.toSorted((a, b) => (a.key < b.key ? -1 : 1));
+  return rows.toSorted((a, b) => ((a.unique_hash ?? a.key) < (b.unique_hash ?? b.key) ? -1 : 1));
 }
 
-/** The first jobs of a list may run before the rest are stored, so with ordering keys, the batches have to stay in order. */
-function sortForAutocommit(rows: readonly NewJob[]): readonly NewJob[] {
-  return rows.some((row) => row.ordering_hash) ? rows : sortByKey(rows);
+async function runSteps(
+  steps: Steps<void>,
+  send: (statement: Statement) => unknown,
+): Promise<void> {
+  for (let step = steps.next(); !step.done; ) step = steps.next(await send(step.value));
 }
 
-async function runSteps<T>(steps: Steps<T>, send: (statement: Statement) => unknown): Promise<T> {
-  let step = steps.next();
-  while (!step.done) step = steps.next(await send(step.value));
-  return step.value;
-}
-
-/** Returns the stored jobs that already had one of the IDs. */
-function* insertJobs(
-  tables: Tables,
-  rows: readonly NewJob[],
-  { readsFirst }: { readonly readsFirst: boolean },
-): Steps<JobIdentity[]> {
+function* insertJobs(insertion: Insertion, rows: readonly NewJob[]): Steps<void> {
+  const { tables, duplicates, isInTransaction } = insertion;
   const { insertRowsMax = BATCH_ROWS } = tables.host.requireStore();
-  const { missing, duplicates }: Comparison = readsFirst
-    ? yield* compare(tables, rows)
-    : { missing: rows, duplicates: [] };
-  for (const batch of splitBySize(yield* stamp(tables, missing), insertRowsMax))
-    duplicates.push(...(yield* insertBatch(tables, batch)));
-  return duplicates;
+  // Inserting a duplicate may lock the existing row or wait for it, and sending a large payload for nothing is wasteful. For a
+  // list, the read also catches a duplicate ID with a different payload before anything is stored.
+  const readsFirst =
+    isInTransaction || rows.length > 1 || rows.some((row) => row.unique_hash ?? row.large_payload);
+  const missing = readsFirst ? yield* compare(insertion, rows, 0) : rows;
+  const { firsts, repeats } = splitRepeats(missing);
+  // Without a transaction, the first jobs of a list may run before the rest are stored, so ordered jobs have to stay in order.
+  const keepsOrder = !isInTransaction && rows.some((row) => row.ordering_hash);
+  const stamped = yield* stamp(tables, keepsOrder ? firsts : sortByKey(firsts));
+  for (const batch of splitBySize(stamped, insertRowsMax)) yield* insertBatch(insertion, batch);
+  for (const [key, first] of repeats) duplicates.set(key, duplicates.get(first.key) ?? first);
+}
+
+/** If a list repeats a unique key, only its first job is stored. `repeats` maps the row keys of the others to that job. */
+function splitRepeats(rows: readonly NewJob[]): { firsts: NewJob[]; repeats: Map<string, NewJob> } {
+  const byHash = new Map<string, NewJob>();
+  const repeats = new Map<string, NewJob>();
+  for (const row of rows) {
+    const first = byHash.get(row.unique_hash ?? row.key);
+    if (first) repeats.set(row.key, first);
+    else byHash.set(row.unique_hash ?? row.key, row);
+  }
+  return { firsts: [...byHash.values()], repeats };
 }
 
 /** If an insert reports fewer rows than expected, a read determines which ones this call stored. */
-function* insertBatch(tables: Tables, batch: readonly NewJob[]): Steps<JobIdentity[]> {
-  const { insertsOneByOne } = tables.host.requireStore();
-  const duplicates: JobIdentity[] = [];
+function* insertBatch(insertion: Insertion, batch: readonly NewJob[]): Steps<void> {
+  const { insertsOneByOne } = insertion.tables.host.requireStore();
   let left = insertsOneByOne ? batch : sortByKey(batch);
-  for (let round = 0; round < ROUNDS_MAX; round++) {
-    if ((yield insert('jobs', left)) === left.length) return duplicates;
-    const found = yield* compare(tables, left, { isNewest: true });
-    duplicates.push(...found.duplicates);
-    left = found.missing;
-    if (left.length === 0) return duplicates;
+  for (let round = 1, wasted = 0; wasted < ROUNDS_MAX; round++) {
+    if ((yield insert('jobs', left)) === left.length) return;
+    const missing = yield* compare(insertion, left, round);
+    if (missing.length === 0) return;
+    if (missing.length === left.length) wasted++;
+    left = missing;
   }
   const text = `Couldn't insert or read the job "${left[0]!.id}". Try again.`;
   throw new HoldfastError('conflict', text);
@@ -237,16 +267,31 @@ function* stamp(tables: Tables, rows: readonly NewJob[]): Steps<readonly NewJob[
 }
 
 /**
- * Compares jobs with the stored rows, and replaces any that had expired when the call started. The
- * rows that this call inserted are neither missing nor duplicates.
+ * Notes which jobs are duplicates, and returns the ones that still have to be inserted. `inserts` is how many times this call
+ * has already tried that.
  */
-function* compare(
-  tables: Tables,
+function* compare(insertion: Insertion, rows: readonly NewJob[], inserts: number): Steps<NewJob[]> {
+  const { tables, duplicates, isInTransaction } = insertion;
+  const { abortsOnDuplicate, isSynchronous } = tables.host.requireStore();
+  const isNewest = inserts > 0;
+  const missing = yield* compareIds(insertion, rows, { isNewest });
+  // Looking outside the transaction takes a second connection, so we only do it if an insert isn't safe or keeps failing.
+  const looksOutside = isInTransaction && !isSynchronous && (abortsOnDuplicate || inserts > 1);
+  const holders = yield* findKeyHolders(missing, { isNewest, looksOutside });
+  for (const [key, holder] of holders) duplicates.set(key, holder);
+  return missing.filter(({ key }) => !holders.has(key));
+}
+
+/**
+ * Compares jobs with the rows that have their IDs, and replaces any that had expired when the call started. The rows that this
+ * call inserted are neither missing nor duplicates.
+ */
+function* compareIds(
+  { tables, duplicates }: Insertion,
   rows: readonly NewJob[],
-  { isNewest = false } = {},
-): Steps<Comparison> {
+  { isNewest }: { readonly isNewest: boolean },
+): Steps<NewJob[]> {
   const missing: NewJob[] = [];
-  const duplicates: JobIdentity[] = [];
   for (const batch of inBatches(rows)) {
     const where = { key: batch.map(({ key }) => key) };
     const found = (yield select('jobs', { columns: KNOWN, where, isNewest })) as Known[];
@@ -257,7 +302,7 @@ function* compare(
       if (stored?.enqueue_id === row.enqueue_id) continue;
       if (stored && !tables.hasExpired(stored, row.updated_at)) {
         ensureSamePayload(stored, row);
-        duplicates.push(stored);
+        duplicates.set(row.key, stored);
       } else {
         if (stored) expired.push(stored);
         missing.push(row);
@@ -265,7 +310,7 @@ function* compare(
     }
     if (expired.length > 0) yield* retire(expired, { isNewest });
   }
-  return { missing, duplicates };
+  return missing;
 }
 
 /** Frees the IDs of expired jobs. Each one leaves a retired row behind first. */
@@ -278,8 +323,13 @@ function* retire(
     // A newer job that has taken one of these IDs in the meantime expires later.
     expires_at: { atMost: Math.max(...expired.map(({ expires_at }) => expires_at!)) },
   };
-  const rows = (yield select('jobs', { where, isNewest })) as JobRow[];
-  for (const row of rows) yield insert('jobs', [toRetired(row)]);
+  const rows = (yield select('jobs', { columns: SMALL_JOB_COLUMNS, where, isNewest })) as JobRow[];
+  for (const row of rows) {
+    const own = { key: row.key, enqueue_id: row.enqueue_id };
+    const read = select('jobs', { columns: ['large_result'], where: own, isNewest });
+    const [large] = row.result === LARGE ? ((yield read) as JobChange[]) : [];
+    yield insert('jobs', [toRetired({ ...row, ...large })]);
+  }
   yield remove('jobs', { where });
 }
 
@@ -287,12 +337,17 @@ function* splitBySize(rows: readonly NewJob[], rowsMax: number): Generator<NewJo
   let batch: NewJob[] = [];
   let length = 0;
   for (const row of rows) {
+    const rowLength = (row.large_payload ?? row.payload)?.length ?? 0;
+    if (
+      batch.length === rowsMax ||
+      (batch.length > 0 && length + rowLength > BATCH_PAYLOAD_LENGTH)
+    ) {
+      yield batch;
+      batch = [];
+      length = 0;
+    }
     batch.push(row);
-    length += row.payload?.length ?? 0;
-    if (batch.length < rowsMax && length < BATCH_PAYLOAD_LENGTH) continue;
-    yield batch;
-    batch = [];
-    length = 0;
+    length += rowLength;
   }
   if (batch.length > 0) yield batch;
 }

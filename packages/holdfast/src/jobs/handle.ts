@@ -3,10 +3,18 @@ import { invalidArgument } from '../model/errors.ts';
 import type { DatabaseWaitOptions } from '../model/jobs.ts';
 import { checkOptions } from '../model/options.ts';
 import type { EnqueueManyResult, EnqueueOptions, JobHandle } from './calls.ts';
-import { type JobList, prepareJobs, storeJobs, storeJobsWithin } from './enqueue.ts';
+import {
+  type JobList,
+  type JobType,
+  type NewJob,
+  prepareJobs,
+  storeJobs,
+  storeJobsWithin,
+} from './enqueue.ts';
 import { parseDrain, parseLimits } from './limits.ts';
 import { cancelByKey } from './ordering/cancel.ts';
 import { ENQUEUE_OPTIONS, hashOrderingKey } from './ordering/options.ts';
+import type { Duplicates } from './unique-keys.ts';
 import { enqueueAndWait } from './worker/enqueue-and-wait.ts';
 import type { Queue } from './worker/queue.ts';
 import type { Worker } from './worker/worker.ts';
@@ -16,11 +24,12 @@ type CallOptions = DatabaseWaitOptions & { readonly tx?: unknown };
 /** `queue` is absent if this handle only enqueues and reads jobs. */
 export function createHandle(
   worker: Worker,
-  name: string,
+  type: JobType,
   queue: Queue | undefined,
 ): JobHandle<unknown, unknown, unknown, unknown> {
   const { tables } = worker.services;
   const { host } = tables;
+  const { name } = type;
   const { isSynchronous } = host.requireStore();
 
   function enqueueWithin(
@@ -30,22 +39,28 @@ export function createHandle(
     checkOptions(options, { tx: true });
     if (!options.tx) throw invalidArgument('tx: expected an open transaction.');
     const transaction = host.findTransaction(options.tx);
-    const { ids, rows } = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
+    const { ids, rows } = prepareJobs(tables, { ...type, parent: transaction?.job }, jobs);
     transaction?.onEnd(() => worker.offerNew(name, rows));
-    const toResult = (duplicates: unknown[]) => ({ ids, created: rows.length - duplicates.length });
+    const finish = (duplicates: Duplicates) => {
+      if (!transaction)
+        worker.offerAfterCommit(
+          name,
+          rows.filter(({ key }) => !duplicates.has(key)),
+        );
+      return summarize({ ids, rows }, duplicates);
+    };
     const stored = storeJobsWithin(tables, rows, options.tx);
-    return Array.isArray(stored) ? toResult(stored) : stored.then(toResult);
+    return stored instanceof Map ? finish(stored) : stored.then(finish);
   }
 
   async function enqueueAlone(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
     const limits = parseLimits(options, { tx: true });
     host.ensureNoImplicitTransaction();
     host.ensureNoOwnImplicitTransaction();
-    const { ids, rows } = prepareJobs(tables, { name }, jobs);
+    const { ids, rows } = prepareJobs(tables, type, jobs);
     const endTask = host.beginTask();
     try {
-      const duplicates = await storeJobs(tables, rows, limits);
-      return { ids, created: rows.length - duplicates.length };
+      return summarize({ ids, rows }, await storeJobs(tables, rows, limits));
     } finally {
       worker.offerNew(name, rows);
       endTask();
@@ -83,7 +98,7 @@ export function createHandle(
       ),
     async enqueueAndWait(payload, options = {}) {
       const [jobs, others] = toList(payload, options);
-      return await enqueueAndWait(worker, { name, jobs }, parseLimits(others));
+      return await enqueueAndWait(worker, { type, jobs }, parseLimits(others));
     },
     async cancel(options) {
       const limits = parseLimits(options, { orderingKey: true });
@@ -106,12 +121,23 @@ export function createHandle(
   };
 }
 
+/** An entry whose unique key was taken gets the ID of the job that has the key. */
+function summarize(
+  { ids, rows }: { readonly ids: string[]; readonly rows: readonly NewJob[] },
+  duplicates: Duplicates,
+): EnqueueManyResult {
+  const created = rows.length - duplicates.size;
+  if (duplicates.size === 0) return { ids, created };
+  const existingIds = new Map(rows.map(({ id, key }) => [id, duplicates.get(key)?.id]));
+  return { ids: ids.map((id) => existingIds.get(id) ?? id), created };
+}
+
 /**
  * Converts `enqueue` arguments to `enqueueMany` arguments. Throws `invalid-argument` if an option
  * is invalid.
  */
 function toList(payload: unknown, options: EnqueueOptions & CallOptions): [JobList, CallOptions] {
   checkOptions(options, { ...ENQUEUE_OPTIONS, tx: true, waitTimeout: true, signal: true });
-  const { id, delay, runAt, orderingKey, ...others } = options;
-  return [[{ payload, id, delay, runAt, orderingKey }], others];
+  const { id, delay, runAt, orderingKey, uniqueKey, ...others } = options;
+  return [[{ payload, id, delay, runAt, orderingKey, uniqueKey }], others];
 }

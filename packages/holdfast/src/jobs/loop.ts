@@ -21,7 +21,8 @@ export class Loop {
   #loggedAtMs = -Infinity;
   /** The round that's in progress. */
   #round: Promise<void> | undefined;
-  #hasLastRoundFailed = false;
+  /** Set if the last round failed. */
+  #failure: { readonly error: unknown } | undefined;
   #nextRound: Deferred<void> | undefined;
   #cancelTimer = (): void => {};
 
@@ -30,6 +31,10 @@ export class Loop {
     this.#tables = tables;
     this.#what = what;
     this.#step = step;
+  }
+
+  get isRunning(): boolean {
+    return this.#round !== undefined;
   }
 
   /** Starts a round within this time, or as soon as the current round finishes. */
@@ -53,6 +58,12 @@ export class Loop {
     await this.#round;
   }
 
+  /** Waits for the current round and any that immediately follow it. If the last round failed, this throws its error. */
+  async settle(): Promise<void> {
+    while (this.#round) await this.#round;
+    if (this.#failure) throw this.#failure.error;
+  }
+
   #plan(): void {
     const { host } = this.#tables;
     this.#cancelTimer();
@@ -74,11 +85,11 @@ export class Loop {
     this.#dueAtMs = Infinity;
     try {
       if (!this.#tables.closed.aborted) this.wake((await this.#step()) ?? Infinity);
-      this.#hasLastRoundFailed = false;
+      this.#failure = undefined;
     } catch (error) {
       // One timeout doesn't show that the database is down, because a handler may have been blocking the event loop.
-      if (this.#hasLastRoundFailed || !isTemporary(error)) this.#report(error);
-      this.#hasLastRoundFailed = true;
+      if (this.#failure || !isTemporary(error)) this.#report(error);
+      this.#failure = { error };
       this.wake(RETRY_MS);
     }
     this.#round = undefined;

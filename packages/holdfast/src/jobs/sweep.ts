@@ -38,7 +38,7 @@ export class Sweeper {
     try {
       const { draining, sweeps } = this.#shutdown;
       // With a fixed cutoff, the sweep finishes even if rows keep expiring.
-      const cutoffMs = this.#tables.now() - GRACE_MS;
+      const cutoffMs = this.#tables.realNow() - GRACE_MS;
       for (let hasMore = true; hasMore && !draining.aborted; ) {
         hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch(cutoffMs)));
         if (hasMore && host.isServerless) {
@@ -65,7 +65,7 @@ export class Sweeper {
       remove('jobs', { where: { ...where, check_at: null }, limit: BATCH_ROWS }),
       remove('idempotency_keys', { where, limit: BATCH_ROWS }),
       remove('workers', { where, limit: BATCH_ROWS }),
-      ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
+      ...(tables.host.test ? removeTestRows(tables.realNow() - TEST_ROWS_MS) : []),
     ]);
     const flagged = expired.filter(({ check_at }) => check_at !== null);
     for (const name of new Set(flagged.map((job) => job.name))) await this.#clearFlags(name);

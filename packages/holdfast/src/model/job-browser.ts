@@ -2,6 +2,7 @@
 import type {
   DatabaseWaitOptions,
   EffectReport,
+  JobAttempt,
   JobCounts,
   JobDetails,
   JobFilter,
@@ -63,6 +64,8 @@ export interface JobHistory extends JobReport, Pick<JobDetails, 'keyHolder' | 'w
   readonly expiresAtMs: number | undefined;
   /** How many attempts have thrown since the job last made progress. */
   readonly failures: number;
+  /** The last ten attempts, oldest first, without their errors. */
+  readonly recentAttempts: readonly Omit<JobAttempt, 'error' | 'errorDetail'>[];
   readonly hasCheckpoint: boolean;
   /** Whether the job enqueued other jobs. */
   readonly hasChildren: boolean;

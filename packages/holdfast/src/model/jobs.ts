@@ -79,6 +79,23 @@ export interface JobReport extends JobId {
   readonly holdsKey: boolean;
   /** The ID of the job that ran instead of this one. */
   readonly coalescedInto: string | undefined;
+  /** @beta */
+  readonly uniqueKey: string | undefined;
+  /** The last percentage that the handler passed to `job.updateProgress`. @beta */
+  readonly progress: number | undefined;
+  /**
+   * The state of the job's `onFailure` handler, or `undefined` if it isn't due. While it's `pending`, the job has given up, but
+   * still counts as waiting or running. The job becomes `failed` when the handler commits (`completed`), or when Holdfast stops
+   * retrying the handler (`failed`).
+   * @beta
+   */
+  readonly failureHandler: 'pending' | 'completed' | 'failed' | undefined;
+  /** A summary of the error that the `onFailure` handler last threw. @beta */
+  readonly failureHandlerError: string | undefined;
+  /** False if the job's type has `keepPayload: false`. Cancelling such a job erases its payload, so it can't be retried. @beta */
+  readonly keepsPayload: boolean;
+  /** @beta */
+  readonly enqueuedAtMs: number;
   /** The earliest time that a delayed or waiting job can run. */
   readonly dueAtMs: number | undefined;
   readonly startedAtMs: number | undefined;
@@ -86,9 +103,46 @@ export interface JobReport extends JobId {
   readonly updatedAtMs: number;
 }
 
+/** One attempt in a job's history. @beta */
+export interface JobAttempt {
+  /** The same number as `job.attempt`. */
+  readonly attempt: number;
+  /** The worker that ran the attempt. */
+  readonly holder: string;
+  readonly startedAtMs: number;
+  /** When the attempt's outcome was recorded. For a crash, that's when another worker noticed it. */
+  readonly endedAtMs: number | undefined;
+  /**
+   * Why the attempt ended, unless it's still `running`.
+   *
+   * - `error` and `timeout`: The handler threw, or ran longer than its `timeout`.
+   * - `crash`: The worker died or was paused, or the attempt's transaction was lost.
+   * - `conflict`: The attempt's transaction conflicted with another one.
+   * - `handed-over`: The worker gave the job up, for example because it was shutting down.
+   * - `cancelled` and `restarted`: Someone cancelled or restarted the job while it was running.
+   */
+  readonly outcome:
+    | 'running'
+    | 'completed'
+    | 'error'
+    | 'timeout'
+    | 'crash'
+    | 'conflict'
+    | 'snoozed'
+    | 'handed-over'
+    | 'cancelled'
+    | 'restarted';
+  /** A summary of the attempt's error. Errors aren't recorded for a job type that has `keepPayload: false`. */
+  readonly error: string | undefined;
+  /** The start of the full error message, if it says more than the summary. It may contain query parameters. */
+  readonly errorDetail: string | undefined;
+}
+
 export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobReport {
-  /** The job's payload, which is deleted when the job completes. */
+  /** The job's payload. It's kept until the job is pruned, unless the job's type has `keepPayload: false`. */
   readonly payload: unknown;
+  /** The job's last ten attempts, oldest first. @beta */
+  readonly history: readonly JobAttempt[];
   readonly checkpoint: Checkpoint | undefined;
   readonly result: Result | undefined;
   /**
@@ -142,6 +196,12 @@ export interface RetryOptions extends DatabaseWaitOptions {
   readonly force?: boolean | undefined;
 }
 
+/** @beta */
+export interface CancelOptions extends DatabaseWaitOptions {
+  /** Cancels the job even if its `onFailure` handler is pending, so that the handler never runs. */
+  readonly force?: boolean | undefined;
+}
+
 export interface BulkRetryOptions extends DatabaseWaitOptions {
   /**
    * Also retries failed jobs that have an ordering key. They run in their original order, after the
@@ -154,12 +214,14 @@ export interface BulkRetryOptions extends DatabaseWaitOptions {
 export interface BulkRetryResult {
   /** How many failed or in-doubt jobs were retried. */
   readonly retried: number;
-  /** How many jobs weren't retried, by reason. A job that both reasons apply to counts as `atMostOnce`. */
+  /** How many jobs weren't retried, by reason. A job counts once, for `atMostOnce` before `orderingKey`, and for `uniqueKey` last. */
   readonly skipped: {
     /** Failed jobs that have an ordering key. To retry them, pass `includeOrdered`. */
     readonly orderingKey: number;
     /** Failed or in-doubt jobs that use `atMostOnce`. Each one has to be retried separately. */
     readonly atMostOnce: number;
+    /** Failed jobs whose unique key belongs to another unfinished job, which may be one that this call retried. */
+    readonly uniqueKey: number;
   };
 }
 
@@ -168,7 +230,7 @@ export interface BulkRetryResult {
  * keeps its recorded effects.
  *
  * Methods that change a job throw `not-found` if it doesn't exist, and `conflict` if its state
- * doesn't allow the change.
+ * doesn't allow the change. If the job's `onFailure` handler is pending, they wait for it first.
  */
 export interface Jobs {
   /** Summarizes the unfinished jobs and the workers for each job type. @beta */
@@ -193,15 +255,16 @@ export interface Jobs {
   /**
    * Makes a failed, in-doubt, cancelled, waiting, or delayed job due now, and resets its retry
    * count. A job with an ordering key still waits its turn, and a running job is left alone.
+   * Throws `conflict` if another unfinished job has this job's unique key.
    */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** Runs a job again from its last checkpoint, like `retry`, but also aborts a running attempt, even one that hangs. */
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;
-  /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this. */
-  cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
+  /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this, unless the job's type has `keepPayload: false`. */
+  cancel(name: string, id: string, options?: CancelOptions): Promise<void>;
   /**
    * Retries failed and in-doubt jobs, and returns how many it retried and skipped. It skips
-   * `atMostOnce` jobs. Unless you pass `includeOrdered`, it also skips failed jobs that have an
+   * `atMostOnce` jobs, and jobs whose unique key is taken. Unless you pass `includeOrdered`, it also skips failed jobs that have an
    * ordering key, because they could overwrite the changes of newer jobs with that key.
    *
    * @example const { retried, skipped } = await holdfast.jobs.retryFailed({ name: 'sync' });

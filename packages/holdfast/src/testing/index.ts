@@ -1,5 +1,5 @@
 /**
- * `holdfast/testing` provides an in-memory backend, fault injection, and controllable clocks. See
+ * `holdfast/testing` provides an in-memory backend, helpers that run jobs, fault injection, and controllable clocks. See
  * docs/guides/testing.md.
  */
 
@@ -7,6 +7,7 @@ export { openTestBackend as openMemoryBackend } from '../backend/memory.ts';
 export { ManualClock } from '../base/clock.ts';
 export { type FaultyBackend, faultyBackend } from './faults.ts';
 export type { InstalledFault } from './injector.ts';
+export { type RunAttemptOptions, type RunJobsOptions, runAttempt, runJobs } from './jobs.ts';
 export { PausableClock } from './pausable-clock.ts';
 export {
   delay,

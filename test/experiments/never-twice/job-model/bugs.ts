@@ -36,7 +36,7 @@ export const BUGS = {
           { where: { ...whereHolder(hash), check_at: null, attempts: { atLeast: 1 } } },
           { ...firstInLine(hash, 'completed', 1), isDescending: true },
         ]);
-        const [latest] = guesses && jobs[0] ? await tables.run([union('jobs', PLACE, parts)], limits) : [[]];
+        const [latest] = guesses && jobs[0] ? await tables.run([union('jobs', columns, parts)], limits) : [[]];
         const isOvertaken = (job) =>
           latest.some((one) => one.ordering_hash === job.ordering_hash && comparePlaces(one, job) > 0);
         for (const round of splitIntoRounds(jobs.filter((job) => !isOvertaken(job))))`,

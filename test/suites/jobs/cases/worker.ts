@@ -79,7 +79,7 @@ export const WORKER_CASES: Case[] = [
         return await jobs.enqueueAndWait(undefined, { id: 'child' });
       });
       await stop.reached;
-      const [child] = prepareJobs(own.tables, { name: JOB }, [{ id: 'child' }]).rows;
+      const [child] = prepareJobs(own.tables, { name: JOB, stored: {} }, [{ id: 'child' }]).rows;
       await own.tables.run([insert('jobs', [{ ...child!, state: 'suspect', crashes: 2 }])], {});
       stop.release();
       assert.equal(

@@ -23,13 +23,15 @@ const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])
   ...TABLES.map((table) => [tableName(table), listIndexes(table).map(toIndex)] as const),
 ];
 
-/** MongoDB considers two nulls to be duplicates, so a unique index only covers the documents where its flag is true. */
+/** MongoDB considers two nulls to be duplicates, and `$exists` matches a null. These filters only match real values. */
+const IS_SET: Readonly<Record<string, unknown>> = { has_key: true, unique_hash: { $gt: '' } };
+
 function toIndex({ name, columns, by, isPartial, isUnique }: NamedIndex): Index {
   return {
     name,
     key: toFields(columns, () => 1),
     ...(isUnique && { unique: true }),
-    ...(isPartial && { partialFilterExpression: { [by]: isUnique ? true : { $exists: true } } }),
+    ...(isPartial && { partialFilterExpression: { [by]: IS_SET[by] ?? { $exists: true } } }),
   };
 }
 

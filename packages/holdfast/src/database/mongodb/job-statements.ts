@@ -13,6 +13,7 @@ import type {
 import { changeCandidates } from '../tables/candidates.ts';
 import { tableName } from '../tables/layout.ts';
 import type { Collection, Session } from './clients.ts';
+import { CODES, hasCode, isUnconfirmed } from './errors.ts';
 
 export type Document = Record<string, unknown>;
 export type TableStatement = Extract<Statement, { table: Table }>;
@@ -121,8 +122,15 @@ export class JobCollection {
         upsert: true,
       },
     }));
-    return (await this.#collection.bulkWrite(updates, this.#writeOptions(rows.length)))
-      .upsertedCount;
+    try {
+      const options = this.#writeOptions(rows.length);
+      return (await this.#collection.bulkWrite(updates, options)).upsertedCount;
+    } catch (error) {
+      // An upsert only skips a duplicate `_id`. At a duplicate unique key, it stops with an error.
+      const isDuplicate = hasCode(error, CODES.duplicateKey) && rows.some((row) => row.unique_hash);
+      if (!isDuplicate || this.#session || isUnconfirmed(error)) throw error;
+      return Object(error).result.upsertedCount;
+    }
   }
 
   #changeSome(statement: Of<'update' | 'delete'>): Promise<number> {

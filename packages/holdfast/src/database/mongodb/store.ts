@@ -49,6 +49,7 @@ export class MongoStore implements Store {
    */
   readonly insertRowsMax = 100;
   readonly insertsOneByOne = true;
+  readonly abortsOnDuplicate = true;
   readonly #db: Db;
   readonly #evictor: Evictor;
   #laggingUntilMs = -Infinity;
@@ -56,6 +57,12 @@ export class MongoStore implements Store {
   constructor(db: Db, evictor: Evictor) {
     this.#db = db;
     this.#evictor = evictor;
+  }
+
+  async findValueLimit(): Promise<{ bytes: number; reason: string }> {
+    const reason =
+      "A job's payload and result share one MongoDB document, which is limited to 16 MiB.";
+    return { bytes: 7 * 2 ** 20, reason };
   }
 
   borrow<T>(use: (run: Run) => Promise<T>): Promise<T> {

@@ -9,8 +9,11 @@ import { joinTransaction } from './adopted.ts';
 import type { Connection, Query, Server } from './driver.ts';
 import { databaseError } from './errors.ts';
 import { ROW_WAIT_SECONDS, runStatement } from './job-statements.ts';
-import { restoreSql, saveSql } from './sql.ts';
+import { restoreSql, saveSql, selectValue } from './sql.ts';
 import { discard, type Transaction } from './transaction.ts';
+
+/** The part of a packet that's reserved for the rest of a job's row. */
+const OTHER_COLUMNS_BYTES = 2 ** 18;
 
 export function mysqlStore(
   server: Server,
@@ -28,6 +31,16 @@ export function mysqlStore(
   return {
     borrow,
     connectsThroughPool: !driver.connect,
+    async findValueLimit() {
+      const packetBytes = await driver
+        .borrow(({ query }) => selectValue(query, '@@max_allowed_packet'))
+        .catch((error) => Promise.reject(databaseError(error)));
+      return {
+        bytes: Math.floor(Math.max(Number(packetBytes) - OTHER_COLUMNS_BYTES, 0) / 2),
+        reason:
+          "A value takes twice its size in a statement, so raise the server's max_allowed_packet to store more.",
+      };
+    },
     async connect(signal) {
       if (!driver.connect) return await holdConnection(borrow, poolSize, signal);
       return new Session(server, { query: await driver.connect(signal) }).run;

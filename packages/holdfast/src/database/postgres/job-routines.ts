@@ -18,10 +18,11 @@ const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonl
     set: [
       ...['state', 'commits', 'commit_id', 'failures', 'crashes', 'checkpoint'],
       ...['recent_checkpoints', 'result', 'updated_at', 'stalls_at', 'expires_at', 'check_at'],
+      'progress',
     ],
     clear: [
       ...['payload', 'checkpoint', 'recent_checkpoints', 'result', 'error', 'error_detail'],
-      ...['expires_at', 'check_id'],
+      ...['expires_at', 'check_id', 'large_payload', 'unique_hash'],
     ],
   },
   effects: {
@@ -39,7 +40,7 @@ const TAKE = {
   where: ['due_at', 'name', 'namespace', 'scheduled_at', 'state'],
   orderBy: ['due_at', 'id'],
   set: ['at_most_once', 'attempt_id', 'holder', 'started_at', 'state', 'updated_at', 'worker'],
-  setIfNull: ['stalls_at'],
+  setIfNull: ['erases_payload', 'has_failure_handler', 'stalls_at'],
   increment: 'attempts',
   returning: TAKEN_COLUMNS,
 };
@@ -47,8 +48,13 @@ const TAKE = {
 const UNSAFE = /[^\w ./:@",{}[\]\\+-]/g;
 
 export function isRowWrite(statement: Statement): statement is RowWrite {
-  if (statement.kind === 'insert')
-    return statement.rows.length === 1 && statement.table in UPDATABLE;
+  if (statement.kind === 'insert') {
+    const { table, rows } = statement;
+    // A large value would hold up the other callers in its group.
+    return (
+      rows.length === 1 && table in UPDATABLE && !rows[0]!.large_payload && !rows[0]!.large_result
+    );
+  }
   if (statement.kind !== 'update') return false;
   const { table, where, set, limit, increment, setIfNull, returning } = statement;
   const columns = UPDATABLE[table];

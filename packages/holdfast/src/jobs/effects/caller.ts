@@ -201,6 +201,11 @@ export class Caller {
     const { key, id, payload, limitMs, idempotentMs, options, attempt } = this.#request;
     const nowMs = tables.now();
     const first_called_at = before?.calls ? before.first_called_at : nowMs;
+    // A retry has to finish before the idempotency key expires at the provider, and a later `idempotentFor` can't postpone that.
+    const closesAtMs = Math.min(
+      first_called_at + idempotentMs - limitMs,
+      (before?.calls && before.retryable_until) || Infinity,
+    );
     const intent = {
       ...payload,
       state: 'called',
@@ -210,8 +215,7 @@ export class Caller {
       error: null,
       error_detail: null,
       first_called_at,
-      // A retry has to finish before the idempotency key expires at the provider.
-      retryable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
+      retryable_until: idempotentMs > 0 ? closesAtMs : null,
       has_store: options.store !== undefined,
       called_at: nowMs,
       deadline_at: nowMs + limitMs,

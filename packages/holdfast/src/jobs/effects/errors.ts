@@ -30,11 +30,11 @@ export function findObstacle(error: unknown): Obstacle | undefined {
 }
 
 export function doubtError(obstacle: Obstacle, cause: unknown): HoldfastError {
-  const { id, error } = obstacle.effect;
+  const { id } = obstacle.effect;
   const remedy = obstacle.mayRetry
-    ? "It's safe to try again."
+    ? "Retrying can settle that, and won't make it happen twice."
     : 'Check with its provider, then resolve it in the console or with `holdfast effects`.';
-  const text = `Effect "${id}" is in doubt (${error ?? 'no response arrived in time'}). ${remedy}`;
+  const text = `Effect "${id}" is in doubt, because ${describeDoubt(obstacle.effect)}. ${remedy}`;
   return remember(new HoldfastError('in-doubt', text, { outcome: 'unknown', cause }), obstacle);
 }
 
@@ -58,6 +58,13 @@ export function unsavedResponseError(
     effect,
     mayRetry: false,
   });
+}
+
+/** The error's message may contain secrets, so this only says where to find it. */
+function describeDoubt({ error, has_happened }: EffectRow): string {
+  if (error === null) return 'no response arrived in time';
+  if (has_happened) return error;
+  return `its call threw ${error === 'Error' ? 'an error' : error} (see \`holdfast effects show\` for the message)`;
 }
 
 function remember(error: HoldfastError, obstacle: Obstacle): HoldfastError {

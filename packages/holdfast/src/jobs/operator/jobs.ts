@@ -2,7 +2,8 @@
  * Lets operators list, retry, and cancel jobs. These calls never modify checkpoints or effects, so
  * completed steps aren't repeated.
  */
-import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { sleep } from '../../base/clock.ts';
+import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type {
   BulkRetryOptions,
   BulkRetryResult,
@@ -14,17 +15,20 @@ import type {
   RetryOptions,
 } from '../../model/jobs.ts';
 import type { OptionCheck } from '../../model/options.ts';
+import { closeAttempt, listAttempts } from '../history.ts';
 import type { Limits } from '../host.ts';
 import {
   ACTIVE,
   ANY_HASH,
   changeJob,
+  eraseIfAsked,
+  isFailing,
   type JobChange,
   toCancelled,
   toResumed,
-  toRetried,
 } from '../job-rows.ts';
-import { parseLimits } from '../limits.ts';
+import { readValue } from '../large-values.ts';
+import { parseLimits, WAIT_MS } from '../limits.ts';
 import { prepareCancel } from '../ordering/cancel.ts';
 import { hashOrderingKey } from '../ordering/options.ts';
 import type { JobRow } from '../store/schema.ts';
@@ -36,6 +40,7 @@ import { readKeyStatus, requeueInOrder } from './ordering-keys.ts';
 import { readOverview } from './overview.ts';
 import { compareBytes, cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
 import { ALL_STATES, REPORT_COLUMNS, reportJob, reportState, whereStalled } from './reports.ts';
+import { ANY_KEY, prepareRetry, retryUniqueJobs } from './unique-keys.ts';
 
 type ListOptions = NonNullable<Parameters<Jobs['list']>[0]>;
 type ListedRow = Pick<JobRow, (typeof LISTED_COLUMNS)[number]>;
@@ -47,6 +52,18 @@ interface Sorting {
   readonly types: Parameters<typeof parsePage>[1];
 }
 
+/** What an operator wants to do with a job. `wait` means that the job's `onFailure` handler has to finish first. */
+type Decision = JobChange | 'wait' | undefined;
+
+const WAIT_POLL_MS = 100;
+const SKIPPED_HANDLER = {
+  failure_handler: 'failed',
+  failure_handler_error: 'The job was cancelled before onFailure could commit.',
+} as const;
+const HANDLER_PENDING =
+  'is still waiting for its onFailure handler. Make sure that a worker is running and try again, or cancel the job with `force` to skip the handler.';
+const KEY_PENDING =
+  "can't be retried while an open transaction is enqueuing a job with its unique key.";
 const FILTER_OPTIONS = { name: 'string', parent: true } as const;
 const LISTED_COLUMNS = [...REPORT_COLUMNS, 'ticket', 'position'] as const;
 const BY_DUE_TIME: Sorting = {
@@ -72,10 +89,13 @@ export function operateJobs(worker: Worker): Jobs {
       if (before?.state === 'running') worker.abortAttempt(before, 'waiting');
     },
     async cancel(name, id, options = {}) {
-      const limits = parseLimits(options);
-      const isCancelled = (row: JobRow) => row.state === 'cancelled' && row.effect_id === null;
-      const decide = (row: JobRow) =>
-        isCancelled(row) ? undefined : prepareCancel(tables, row, limits);
+      const limits = parseLimits(options, { force: 'boolean' });
+      const decide = async (row: JobRow): Promise<Decision> => {
+        if (isCancelledOnRequest(row)) return undefined;
+        if (isFailing(row) && !options.force) return 'wait';
+        const change = await prepareCancel(tables, row, limits);
+        return { ...change, ...(isFailing(row) && SKIPPED_HANDLER) };
+      };
       const before = await decideJob(tables, { name, id, decide }, limits);
       if (before?.state === 'running') worker.abortAttempt(before, 'cancelled');
     },
@@ -92,12 +112,15 @@ export async function getJob(
   const limits = parseLimits(options);
   const row = await tables.read('jobs', tables.keyOfJob(name, id), limits);
   if (!row || tables.hasExpired(row)) return undefined;
+  const read = async (column: 'payload' | 'result') =>
+    decodeValue((await readValue(tables, { row, column }, limits)) ?? null);
   return {
     ...reportJob(row, tables.now()),
     ...(await readKeyStatus(tables, row, limits)),
-    payload: decodeValue(row.payload),
+    payload: await read('payload'),
+    history: listAttempts(row),
     checkpoint: decodeValue(row.checkpoint),
-    result: decodeValue(row.result),
+    result: await read('result'),
     errorDetail: row.error_detail ?? undefined,
   };
 }
@@ -110,9 +133,14 @@ export async function resumeJob(
 ): Promise<JobRow | undefined> {
   const limits = parseLimits(options, { force: 'boolean' });
   let attemptId: string | null | undefined;
-  const decide = (row: JobRow): JobChange | undefined => {
+  const decide = async (row: JobRow): Promise<Decision> => {
     // A newer attempt has started, possibly because this call succeeded and its response was lost.
     if (attemptId !== undefined && attemptId !== row.attempt_id) return undefined;
+    if (isFailing(row)) {
+      // The handler's attempts don't count as newer ones.
+      attemptId = undefined;
+      return 'wait';
+    }
     attemptId = row.attempt_id;
     if (row.state === 'running' && !job.endsAttempt) return undefined;
     if (
@@ -125,9 +153,26 @@ export async function resumeJob(
         job,
         "uses atMostOnce and has already started. If it's safe to run twice, confirm with `force`.",
       );
-    return toRetried(tables, row);
+    if (isCancelledOnRequest(row) && row.payload === null && row.payload_hash !== null)
+      throw rejection(
+        job,
+        "can't be retried, because its type has keepPayload: false, and cancelling it erased its payload. Enqueue it again instead.",
+      );
+    const retry = await prepareRetry(tables, row, limits);
+    if ('holderId' in retry)
+      throw rejection(
+        job,
+        `can't be retried while the job "${retry.holderId}" has its unique key. Wait for that job to finish, or cancel it.`,
+      );
+    if (row.state !== 'running') return retry.change;
+    return closeAttempt(tables, { row, ...retry }, { outcome: 'restarted' });
   };
   return await decideJob(tables, { ...job, decide }, limits);
+}
+
+/** A job is also cancelled when its effect is abandoned, but then it resumes if the effect is reopened. */
+function isCancelledOnRequest({ state, effect_id }: JobRow): boolean {
+  return state === 'cancelled' && effect_id === null;
 }
 
 export async function retryFailed(
@@ -147,26 +192,32 @@ export async function retryFailed(
     atMostOnce: await countSkipped({ ...where, at_most_once: true, state: ['failed', 'in-doubt'] }),
   };
   const set = toResumed(tables);
-  // An in-doubt job still holds its ordering key, so no newer job can have run.
+  const unordered = { ...failed, ordering_hash: null };
+  // An in-doubt job still holds its keys, so no newer job can have run.
   const retried =
     (options.includeOrdered ? await requeueInOrder(tables, ordered, limits) : 0) +
     (await changeAll(tables, { where: inDoubt, set }, limits)) +
-    (await changeAll(tables, { where: { ...failed, ordering_hash: null }, set }, limits));
-  return { retried, skipped };
+    (await changeAll(tables, { where: { ...unordered, unique_key: null }, set }, limits)) +
+    (await retryUniqueJobs(tables, unordered, limits));
+  const left = { ...(options.includeOrdered ? failed : unordered), unique_key: ANY_KEY };
+  return { retried, skipped: { ...skipped, uniqueKey: await countSkipped(left) } };
 }
 
-/** A job's expiry depends on its own retention, so jobs with different retentions are cancelled separately. */
+/** Each job has its own retention and its own `keepPayload`, so jobs that differ in those are cancelled separately. */
 async function cancelFailed(
   tables: Tables,
   options: JobFilter & DatabaseWaitOptions,
 ): Promise<number> {
   const { where, limits } = parseBulkChange(tables, options);
   const failed = { ...where, state: 'failed' } as const;
-  const [groups] = await tables.run([count('jobs', failed, ['retention_ms'])], limits);
+  const [groups] = await tables.run(
+    [count('jobs', failed, ['retention_ms', 'erases_payload'])],
+    limits,
+  );
   let total = 0;
-  for (const { retention_ms } of groups) {
-    const set = toCancelled(tables, { retention_ms });
-    total += await changeAll(tables, { where: { ...failed, retention_ms }, set }, limits);
+  for (const { count: _count, ...group } of groups) {
+    const set = { ...toCancelled(tables, group), ...eraseIfAsked(group) };
+    total += await changeAll(tables, { where: { ...failed, ...group }, set }, limits);
   }
   return total;
 }
@@ -257,10 +308,11 @@ function compareJobs(a: ListedRow, b: ListedRow, sorting: Sorting): number {
 /** Applies an operator's decision, and starts over if a worker changes the row first. Returns the row that it replaced, if any. */
 async function decideJob(
   tables: Tables,
-  job: JobId & { decide(row: JobRow): JobChange | Promise<JobChange> | undefined },
+  job: JobId & { decide(row: JobRow): Promise<Decision> },
   limits: Limits,
 ): Promise<JobRow | undefined> {
   const key = tables.keyOfJob(job.name, job.id);
+  const untilMs = tables.host.clock.now() + (limits.waitMs ?? WAIT_MS);
   let mayHaveApplied = false;
   const onUnsure = (): void => {
     mayHaveApplied = true;
@@ -275,11 +327,25 @@ async function decideJob(
         throw rejection(job, `is ${row.state}, so it can't be changed.`);
       const change = await job.decide(row);
       if (!change) return undefined;
-      if (await changeJob(tables, { row, change, onUnsure }, limits)) return row;
+      if (change === 'wait') await pause(tables, { job, untilMs, why: HANDLER_PENDING }, limits);
+      else if (await changeJob(tables, { row, change, onUnsure }, limits)) return row;
+      else if (change.unique_hash) await pause(tables, { job, untilMs, why: KEY_PENDING }, limits);
     }
   } catch (error) {
     throw mayHaveApplied ? withOutcome(error, 'unknown') : error;
   }
+}
+
+/** Waits a moment before the next look at a job, or throws `conflict` if the call is out of time. */
+async function pause(
+  { host: { clock } }: Tables,
+  { job, untilMs, why }: { job: JobId; untilMs: number; why: string },
+  { signal }: Limits,
+): Promise<void> {
+  if (clock.now() + WAIT_POLL_MS > untilMs) throw rejection(job, why);
+  await sleep(clock, WAIT_POLL_MS, signal).catch(() =>
+    Promise.reject(abortError(signal!, 'rejected')),
+  );
 }
 
 function parseBulkChange(

@@ -7,8 +7,9 @@ import type { JobRow } from '../store/schema.ts';
 import { select, union, update, type Where } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
 import { reportState } from './reports.ts';
+import { RETRY_COLUMNS, retryEach } from './unique-keys.ts';
 
-const PLACE = ['key', 'ordering_hash', 'ticket', 'position'] as const;
+type JobInLine = Pick<JobRow, 'ordering_hash' | 'ticket' | 'position'>;
 
 /** Doesn't query the database if the job has no ordering key. */
 export async function readKeyStatus(
@@ -41,25 +42,34 @@ export async function requeueInOrder(
   where: Where<JobRow>,
   limits: Limits,
 ): Promise<number> {
-  const [jobs] = await tables.run([select('jobs', { columns: PLACE, where })], limits);
+  const columns = [...RETRY_COLUMNS, 'ticket', 'position'] as const;
+  const [jobs] = await tables.run([select('jobs', { columns, where })], limits);
   let total = 0;
-  for (const round of splitIntoRounds(jobs))
-    for (const key of inBatches(round)) {
+  for (const round of splitIntoRounds(jobs)) {
+    const plain = round.filter((job) => job.unique_key === null);
+    for (const key of inBatches(plain.map((job) => job.key))) {
       const requeue = update('jobs', { where: { ...where, key }, set: toRequeued(tables) });
       total += (await tables.run([requeue], limits))[0];
     }
+    total += await retryEach(
+      tables,
+      round.filter((job) => job.unique_key !== null),
+      limits,
+    );
+  }
   return total;
 }
 
-/** Returns row keys. The first round has the oldest job of each ordering key, the second has the next oldest, and so on. */
-function splitIntoRounds(jobs: Pick<JobRow, (typeof PLACE)[number]>[]): string[][] {
-  const rounds: string[][] = [];
+/** The first round has the oldest job of each ordering key, the second has the next oldest, and so on. */
+function splitIntoRounds<Job extends JobInLine>(jobs: Job[]): Job[][] {
+  const rounds: Job[][] = [];
   const counts = new Map<string | null, number>();
-  for (const { key, ordering_hash } of jobs.sort(comparePlaces)) {
+  for (const job of jobs.sort(comparePlaces)) {
+    const { ordering_hash } = job;
     const round = counts.get(ordering_hash) ?? 0;
     counts.set(ordering_hash, round + 1);
     rounds[round] ??= [];
-    rounds[round].push(key);
+    rounds[round].push(job);
   }
   return rounds;
 }

@@ -1,6 +1,6 @@
 /** Converts job rows to the reports that operators see. */
 import type { JobCounts, JobReport, JobState } from '../../model/jobs.ts';
-import { holdsKey } from '../job-rows.ts';
+import { holdsKey, isFailing } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Where } from '../store/statements.ts';
 
@@ -25,6 +25,12 @@ export const REPORT_COLUMNS = [
   'ordering_key',
   'has_key',
   'coalesced_into',
+  'unique_key',
+  'progress',
+  'failure_handler',
+  'failure_handler_error',
+  'erases_payload',
+  'enqueued_at',
 ] as const;
 export type ReportedRow = Pick<JobRow, (typeof REPORT_COLUMNS)[number]>;
 
@@ -57,7 +63,7 @@ export function whereStalled(state: JobRow['state'], nowMs: number): Where<JobRo
 }
 
 export function reportJob(row: ReportedRow, nowMs: number): JobReport {
-  const { name, id, attempts, commits, crashes } = row;
+  const { name, id, commits, crashes } = row;
   const state = reportState(row.state);
   const isPending = state === 'waiting' || state === 'delayed';
   return {
@@ -68,7 +74,8 @@ export function reportJob(row: ReportedRow, nowMs: number): JobReport {
       (state === 'running' || (isPending && row.due_at >= nowMs)) &&
       (row.stalls_at ?? Infinity) <= nowMs,
     isAtMostOnce: row.at_most_once === true,
-    attempts,
+    // Taking a job to run its `onFailure` counts as an attempt in the row, until that attempt ends.
+    attempts: row.attempts - Number(state === 'running' && isFailing(row)),
     commits,
     crashes,
     holder: row.holder ?? undefined,
@@ -78,6 +85,12 @@ export function reportJob(row: ReportedRow, nowMs: number): JobReport {
     orderingKey: row.ordering_key ?? undefined,
     holdsKey: holdsKey(row),
     coalescedInto: row.coalesced_into ?? undefined,
+    uniqueKey: row.unique_key ?? undefined,
+    progress: row.progress ?? undefined,
+    failureHandler: row.failure_handler ?? undefined,
+    failureHandlerError: row.failure_handler_error ?? undefined,
+    keepsPayload: !row.erases_payload,
+    enqueuedAtMs: row.enqueued_at,
     dueAtMs: isPending ? row.due_at : undefined,
     startedAtMs: row.started_at ?? undefined,
     updatedAtMs: row.updated_at,

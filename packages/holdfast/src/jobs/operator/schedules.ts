@@ -102,7 +102,12 @@ export async function trigger(
   );
   const row = { ...newRun(tables, name, atMs), requested_at: tables.now() };
   await tables.run([insert('jobs', [row])], limits);
-  return { id: row.id, isExtra: true, retried: 0, skipped: { orderingKey: 0, atMostOnce: 0 } };
+  return {
+    id: row.id,
+    isExtra: true,
+    retried: 0,
+    skipped: { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 },
+  };
 }
 
 async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseScheduleReport[]> {

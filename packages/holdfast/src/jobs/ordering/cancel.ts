@@ -1,16 +1,34 @@
 /** Cancels jobs without letting the next one with the same ordering key start too early. */
 import { withOutcome } from '../../model/errors.ts';
+import { ATTEMPT_COLUMNS, type AttemptRow, closeAttempt } from '../history.ts';
 import type { Limits } from '../host.ts';
-import { changeJob, FLAG, holdsKey, type JobChange, toCancelled } from '../job-rows.ts';
+import {
+  changeJob,
+  eraseIfAsked,
+  FLAG,
+  holdsKey,
+  isFailing,
+  type JobChange,
+  toCancelled,
+} from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, NEXT_TICKET, union, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { findOpenCalls, hasDoubt } from './doubts.ts';
 import { firstInLine, whereHolder } from './lookups.ts';
 
-export const QUEUED_COLUMNS = ['key', 'attempts', 'retention_ms', 'updated_at'] as const;
+export const QUEUED_COLUMNS = [
+  'key',
+  'attempts',
+  'retention_ms',
+  'updated_at',
+  'erases_payload',
+] as const;
 const COLUMNS = [
-  ...QUEUED_COLUMNS,
+  ...ATTEMPT_COLUMNS,
+  'key',
+  'retention_ms',
+  'updated_at',
   'name',
   'id',
   'state',
@@ -30,14 +48,18 @@ type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
  */
 export async function prepareCancel(
   tables: Tables,
-  row: Pick<JobRow, 'name' | 'id' | 'state' | 'worker' | 'ordering_hash' | 'retention_ms'>,
+  row: AttemptRow &
+    Pick<JobRow, 'name' | 'id' | 'state' | 'worker' | 'ordering_hash' | 'retention_ms'>,
   limits: Limits,
 ): Promise<JobChange> {
-  if (row.state !== 'running' || row.ordering_hash === null) return toCancelled(tables, row);
+  const cancelled = { ...toCancelled(tables, row), ...eraseIfAsked(row) };
+  if (row.state !== 'running') return cancelled;
+  const change = closeAttempt(tables, { row, change: cancelled }, { outcome: 'cancelled' });
+  if (row.ordering_hash === null) return change;
   const lease = await tables.read('workers', row.worker!, limits);
   const calls = (await findOpenCalls(tables, row, limits)).filter(({ error }) => error === null);
   const check_at = Math.max(lease?.expires_at ?? 0, ...calls.map((call) => call.deadline_at));
-  return { ...toCancelled(tables, row), check_at };
+  return { ...change, check_at };
 }
 
 /** Returns whether the job was cancelled during this attempt. Only call this after the attempt's handler and its external calls have finished. */
@@ -76,8 +98,10 @@ export async function cancelByKey(
         continue;
       }
       const holder = jobs.find(holdsKey);
+      // A job that has given up can't be cancelled any longer, and its `onFailure` still has to run.
+      if (!holder || isFailing(holder)) return { count: total };
       // Only an operator may decide that later jobs can overtake an effect that's in doubt.
-      if (!holder || holder.state === 'in-doubt' || (await hasDoubt(tables, holder, limits)))
+      if (holder.state === 'in-doubt' || (await hasDoubt(tables, holder, limits)))
         return { count: total };
       const change = await prepareCancel(tables, holder, limits);
       if (await changeJob(tables, { row: holder, change }, limits))
@@ -122,12 +146,18 @@ export async function endQueuedJobs(
     // A delayed copy of this statement must not undo an operator's retry.
     updated_at: { atMost: Math.max(...jobs.map((job) => job.updated_at)) },
   } as const;
-  const updates = [...new Set(jobs.map((job) => job.retention_ms))].map((retentionMs) => {
-    const key = jobs.filter((job) => job.retention_ms === retentionMs).map((job) => job.key);
+  const groups = new Map<string, QueuedJob[]>();
+  for (const job of jobs) {
+    const options = `${job.retention_ms} ${job.erases_payload}`;
+    groups.set(options, [...(groups.get(options) ?? []), job]);
+  }
+  const updates = [...groups.values()].map((group) => {
+    const [first] = group as [QueuedJob];
+    const ended = { ...FLAG, unique_hash: null, ...eraseIfAsked(first) };
     return update('jobs', {
       ...target,
-      where: { key, ...unchanged, ...where },
-      set: { ...set, ...FLAG, updated_at: nowMs, expires_at: nowMs + retentionMs },
+      where: { key: group.map((job) => job.key), ...unchanged, ...where },
+      set: { ...set, ...ended, updated_at: nowMs, expires_at: nowMs + first.retention_ms },
     });
   });
   return (await tables.run(updates, limits)).reduce((sum, count) => sum + count, 0);

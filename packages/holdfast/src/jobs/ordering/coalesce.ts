@@ -41,7 +41,7 @@ async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal):
   return await endQueuedJobs(tables, firstOther < 0 ? next : next.slice(0, firstOther), {
     where: { attempts: 0 },
     limit: BATCH_ROWS,
-    set: { state: 'skipped', coalesced_into: id, coalesced_enqueue_id: enqueue_id, payload: null },
+    set: { state: 'skipped', coalesced_into: id, coalesced_enqueue_id: enqueue_id },
     limits: { signal },
   });
 }

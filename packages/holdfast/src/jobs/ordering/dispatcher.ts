@@ -73,6 +73,15 @@ export class Dispatcher {
     await Promise.all(Object.values(this.#loops).map((loop) => loop.finishRound()));
   }
 
+  /** Waits until both loops are idle, and throws if the last round of either one failed. */
+  async settle(): Promise<void> {
+    const { delayed, flagged } = this.#loops;
+    do {
+      await delayed.settle();
+      await flagged.settle();
+    } while (delayed.isRunning);
+  }
+
   /** Checks every flag that's due, even if this process doesn't run the job type. */
   async checkAllFlagged(): Promise<void> {
     while ((await this.#checkFlagged()) !== undefined);

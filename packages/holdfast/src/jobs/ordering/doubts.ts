@@ -4,7 +4,7 @@
  */
 import { findState } from '../effects/rules.ts';
 import type { Limits } from '../host.ts';
-import type { JobChange } from '../job-rows.ts';
+import { isFailing, type JobChange } from '../job-rows.ts';
 import type { EffectRow, JobRow } from '../store/schema.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
@@ -12,18 +12,38 @@ import type { Tables } from '../store/tables.ts';
 type Job = Pick<JobRow, 'name' | 'id'>;
 type OpenCall = Pick<EffectRow, (typeof COLUMNS)[number]>;
 
-const COLUMNS = ['id', 'state', 'calls', 'error', 'deadline_at', 'has_unseen_response'] as const;
+const COLUMNS = [
+  'id',
+  'state',
+  'calls',
+  'error',
+  'deadline_at',
+  'has_unseen_response',
+  'retryable_until',
+] as const;
+/** The columns that `holdIfInDoubt` needs. */
+export const DOUBT_COLUMNS = [
+  'name',
+  'id',
+  'ordering_hash',
+  'unique_hash',
+  'at_most_once',
+  'has_failure_handler',
+  'failure_handler',
+] as const;
 
 /**
- * Marks a job that's about to fail as in doubt instead, if it has an ordering key and a call without a response. A job with `atMostOnce` still
- * fails, because resuming it would run its handler again.
+ * Marks a job that's about to fail as in doubt instead, if it has a call without a response and something would act on the
+ * failure: the next job with one of its keys, or `onFailure`. A job with `atMostOnce` still fails, because resuming it would run
+ * its handler again.
  */
 export async function holdIfInDoubt(
   tables: Tables,
-  { row, change }: { row: Job & Pick<JobRow, 'ordering_hash' | 'at_most_once'>; change: JobChange },
+  { row, change }: { row: Pick<JobRow, (typeof DOUBT_COLUMNS)[number]>; change: JobChange },
   limits: Limits,
 ): Promise<JobChange> {
-  if (change.state !== 'failed' || row.ordering_hash === null || row.at_most_once) return change;
+  if (change.state !== 'failed' || row.at_most_once || isFailing(row)) return change;
+  if (!row.ordering_hash && !row.unique_hash && !row.has_failure_handler) return change;
   const [call] = await findOpenCalls(tables, row, limits);
   if (!call) return change;
   return { ...change, state: 'in-doubt', effect_id: call.id, due_at: tables.calendarNow() };

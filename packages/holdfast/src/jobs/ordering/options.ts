@@ -1,4 +1,4 @@
-/** Validates `delay`, `runAt`, and `orderingKey`, and turns them into columns. */
+/** Validates `delay`, `runAt`, `orderingKey`, and `uniqueKey`, and turns them into columns. */
 import { isDate } from 'node:util/types';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -14,6 +14,7 @@ export const ENQUEUE_OPTIONS: OptionNames<EnqueueOptions> = {
   delay: true,
   runAt: true,
   orderingKey: 'string',
+  uniqueKey: 'string',
 };
 
 export const KEY_LENGTH_MAX = 512;
@@ -34,10 +35,15 @@ export function parseEnqueueOptions(
   name: string,
   options: EnqueueOptions,
 ): JobChange & { readonly delayMs?: number } {
-  const { orderingKey } = options;
+  const { orderingKey, uniqueKey } = options;
   const delayed = parseDueTime(tables, options);
-  if (orderingKey === undefined) return delayed ?? {};
+  const unique = uniqueKey !== undefined && {
+    unique_key: uniqueKey,
+    unique_hash: hashUniqueKey(tables, name, uniqueKey),
+  };
+  if (orderingKey === undefined) return { ...unique, ...delayed };
   return {
+    ...unique,
     ordering_key: orderingKey,
     ordering_hash: hashOrderingKey(tables, name, orderingKey),
     position: nextPosition++,
@@ -47,12 +53,22 @@ export function parseEnqueueOptions(
 
 /** Throws `invalid-argument` if the key is empty, too long, or not a valid string. */
 export function hashOrderingKey(tables: Tables, name: string, orderingKey: string): string {
-  const { length } = checkText(orderingKey, 'orderingKey');
-  if (length > 0 && length <= KEY_LENGTH_MAX)
-    return toKey('ordering key', tables.namespace, tables.checkJobName(name), orderingKey);
+  checkKey(orderingKey, 'orderingKey');
+  return toKey('ordering key', tables.namespace, tables.checkJobName(name), orderingKey);
+}
+
+/** Throws `invalid-argument` if the key is empty, too long, or not a valid string. */
+export function hashUniqueKey(tables: Tables, name: string, uniqueKey: string): string {
+  checkKey(uniqueKey, 'uniqueKey');
+  return toKey('unique key', tables.namespace, tables.checkJobName(name), uniqueKey);
+}
+
+function checkKey(key: string, option: string): void {
+  const { length } = checkText(key, option);
+  if (length > 0 && length <= KEY_LENGTH_MAX) return;
   const advice = length === 0 ? "Leave it out if the job doesn't need one" : 'Use an ID or a hash';
   throw invalidArgument(
-    `orderingKey: expected 1 to ${KEY_LENGTH_MAX} characters, got ${length}. ${advice}.`,
+    `${option}: expected 1 to ${KEY_LENGTH_MAX} characters, got ${length}. ${advice}.`,
   );
 }
 

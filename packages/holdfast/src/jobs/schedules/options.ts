@@ -2,9 +2,10 @@
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
+import type { ScheduledRunFailure } from '../failure.ts';
 import { OPEN_MAX, type Rules } from './rules.ts';
 
-export interface DatabaseScheduleOptions {
+export interface DatabaseScheduleOptions<Tx = unknown> {
   /** The time zone for the cron expression, such as `Europe/Berlin`. Defaults to `UTC`. */
   readonly timeZone?: string | undefined;
   /**
@@ -38,6 +39,18 @@ export interface DatabaseScheduleOptions {
   readonly timeout?: Duration | undefined;
   /** How many recent runs to keep in the history. Defaults to 100, and can be up to 1,000. */
   readonly historyMax?: number | undefined;
+  /**
+   * Whether this process runs the schedule in the background. With `false`, it only does so during
+   * `runDueJobs`. Defaults to `true`, which isn't allowed in a serverless function.
+   * @beta
+   */
+  readonly worker?: boolean | undefined;
+  /**
+   * Runs when a run finally fails, including after a timeout or its last crash. Its writes through
+   * `tx` commit exactly once, like those of a job's `onFailure`.
+   * @beta
+   */
+  readonly onFailure?: ((tx: Tx, failure: ScheduledRunFailure) => unknown) | undefined;
 }
 
 const OPTIONS: OptionNames<DatabaseScheduleOptions> = {
@@ -50,6 +63,8 @@ const OPTIONS: OptionNames<DatabaseScheduleOptions> = {
   backoff: true,
   timeout: true,
   historyMax: 'number',
+  worker: 'boolean',
+  onFailure: 'function',
 };
 const MISSED: readonly string[] = ['skip', 'once', 'all'] satisfies Rules['missed'][];
 const OVERLAP: readonly string[] = [

@@ -5,9 +5,10 @@
 
 import { checkExpression } from '../../client/schedule/check.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
-import { serverlessScheduleError } from '../../client/serverless.ts';
+import { serverlessError } from '../../client/serverless.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { CronJobOptions, DatabaseSchedule, DatabaseScheduledRun, Job } from '../calls.ts';
+import type { Failure, ScheduledRunFailure } from '../failure.ts';
 import { listPolledTypes, selectLiveWorkers } from '../job-rows.ts';
 import { parseDrain, parseLimits } from '../limits.ts';
 import { Loop } from '../loop.ts';
@@ -51,6 +52,7 @@ export class Scheduler {
     if (typeof callback !== 'function')
       throw invalidArgument('Expected schedule(name, when, callback, options).');
     this.#tables.host.checkCallback(callback);
+    this.#tables.host.checkCallback(options.onFailure);
     const { retries = 0, backoff = '10s' } = options;
     const handler = (run: DatabaseScheduledRun, job: Job<never, unknown>) =>
       job.complete((tx) => callback(tx, run));
@@ -64,12 +66,21 @@ export class Scheduler {
     options: CronJobOptions,
   ): DatabaseSchedule {
     const { host } = this.#tables;
-    if (host.isServerless) throw serverlessScheduleError(name);
+    const { worker: isWorker = true, onFailure } = options;
+    if (host.isServerless && isWorker)
+      throw serverlessError(
+        `the schedule "${name}"`,
+        "pass { worker: false }, and have your platform's scheduler call a function that awaits holdfast.runDueJobs()",
+      );
     const { cron, concurrency = OPEN_MAX, stalledAfter, initialCheckpoint, ...rest } = options;
     const { retries, backoff, timeout, atMostOnce } = rest;
     const rules = parseRules(rest);
     const timing = { name, when: cron, timeZone: rest.timeZone };
-    const settings = { ...rules, ...checkExpression(timing, this.#tables.calendarNow(), host.log) };
+    const settings = {
+      isWorker,
+      ...rules,
+      ...checkExpression(timing, this.#tables.calendarNow(), host.log),
+    };
     const definition = parseDefinition(name, handler, {
       initialCheckpoint,
       concurrency,
@@ -78,6 +89,8 @@ export class Scheduler {
       retries,
       backoff,
       timeout,
+      worker: isWorker,
+      onFailure: onFailure && ((tx, failure) => onFailure(tx, toRunFailure(failure))),
     });
     const timetable = new Timetable(this.#worker, name, settings);
     const queue = this.#worker.add(
@@ -90,9 +103,16 @@ export class Scheduler {
       timetable,
     );
     this.#timetables.add(timetable);
-    void timetable.catchUp();
-    this.#loop.wake(host.ttlMs);
+    if (isWorker) {
+      void timetable.catchUp();
+      this.#loop.wake(host.ttlMs);
+    }
     return this.#createHandle(timetable, queue);
+  }
+
+  /** Creates the runs that are due for all schedules, and throws if that fails. */
+  async openDueRuns(): Promise<void> {
+    await Promise.all([...this.#timetables].map((timetable) => timetable.catchUpOrThrow()));
   }
 
   drain(): void {
@@ -123,7 +143,7 @@ export class Scheduler {
         ),
       stop: async (options = {}) => {
         const drainMs = parseDrain(options) ?? Infinity;
-        await timetable.catchUp();
+        if (timetable.isWorker) await timetable.catchUp();
         timetable.stop();
         this.#timetables.delete(timetable);
         await queue.takeDue();
@@ -134,9 +154,10 @@ export class Scheduler {
 
   async #poll(): Promise<number | undefined> {
     const tables = this.#tables;
-    if (this.#timetables.size === 0) return undefined;
+    const timetables = [...this.#timetables].filter(({ isWorker }) => isWorker);
+    if (timetables.length === 0) return undefined;
     const all = select('schedules', { where: { namespace: tables.namespace } });
-    const names = [...this.#timetables].map(({ name }) => name);
+    const names = timetables.map(({ name }) => name);
     const [rows, workers, plainJobs] = await tables.send([
       all,
       selectLiveWorkers(tables),
@@ -146,13 +167,17 @@ export class Scheduler {
     const live = workers.flatMap((row) =>
       listPolledTypes(row).map((type) => ({ ...type, key: row.key })),
     );
-    for (const timetable of this.#timetables) {
+    for (const timetable of timetables) {
       const definers = live.filter(({ name, isSchedule }) => name === timetable.name && isSchedule);
       timetable.onPoll(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
     }
     await this.#stranded.onPoll(plainJobs, live);
     return tables.host.ttlMs;
   }
+}
+
+function toRunFailure(failure: Failure): ScheduledRunFailure {
+  return { ...failure, scheduledAt: new Date(failure.id) };
 }
 
 function toRun({ id, attempt, signal }: Job<never, unknown>): DatabaseScheduledRun {

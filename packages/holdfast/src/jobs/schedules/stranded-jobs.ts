@@ -3,21 +3,12 @@
  * instead of a payload, so nothing would ever take them.
  */
 import { ANY_HASH, changeJob, FLAG, type JobChange, WAITING } from '../job-rows.ts';
-import { holdIfInDoubt } from '../ordering/doubts.ts';
+import { DOUBT_COLUMNS, holdIfInDoubt } from '../ordering/doubts.ts';
 import type { JobRow, PolledType } from '../store/schema.ts';
 import { count, type Statement, select, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 
-const HOLDER_COLUMNS = [
-  'key',
-  'name',
-  'id',
-  'state',
-  'attempt_id',
-  'updated_at',
-  'ordering_hash',
-  'at_most_once',
-] as const;
+const HOLDER_COLUMNS = ['key', 'state', 'attempt_id', 'updated_at', ...DOUBT_COLUMNS] as const;
 
 export class StrandedJobs {
   readonly #tables: Tables;
@@ -52,28 +43,39 @@ export class StrandedJobs {
     const error = `"${name}" is now a schedule, so no worker runs the jobs that were enqueued for it. Give the schedule a different name and retry this job, or cancel it.`;
     const set = { state: 'failed', error, error_detail: null, updated_at: tables.now() } as const;
     await this.#holdKeysInDoubt(name, set);
-    const fail = (ordering_hash: typeof ANY_HASH | null) =>
+    // A job that had already given up keeps its own error. Nothing is left to run its `onFailure`.
+    const abandoned = {
+      state: 'failed',
+      failure_handler: 'failed',
+      failure_handler_error: error,
+      updated_at: set.updated_at,
+    } as const;
+    const fail = (ordering_hash: typeof ANY_HASH | null, failure_handler: 'pending' | null) =>
       update('jobs', {
-        where: { ...this.#wherePlain([name]), ordering_hash },
-        set: ordering_hash ? { ...set, ...FLAG } : set,
+        where: { ...this.#wherePlain([name]), ordering_hash, failure_handler },
+        set: {
+          ...(failure_handler ? abandoned : set),
+          ...(ordering_hash && FLAG),
+          unique_hash: null,
+        },
         // A bulk retry goes by this column, which is still empty if the job never started.
         setIfNull: { at_most_once: false },
         limit: BATCH_ROWS,
       });
     let total = 0;
     for (let changed = 1; changed > 0; total += changed) {
-      const [plain, ordered] = await tables.send([fail(null), fail(ANY_HASH)]);
-      changed = plain + ordered;
+      const updates = [null, ANY_HASH].flatMap((hash) => [fail(hash, null), fail(hash, 'pending')]);
+      changed = (await tables.send(updates)).reduce((sum, count) => sum + count);
     }
     if (total === 0) return;
     const text = `"${name}" is now a schedule, so ${total} of the jobs that were enqueued for it failed without running. To run them, give the schedule a different name and retry them.`;
     tables.host.log('error', text, { schedule: name, worker: tables.host.holder });
   }
 
-  /** A job that's waiting to retry an unanswered call becomes in doubt instead of failing, so that it keeps its ordering key. */
+  /** A job that's waiting to retry an unanswered call becomes in doubt instead of failing, so that it keeps its keys. */
   async #holdKeysInDoubt(name: string, failed: JobChange): Promise<void> {
     const tables = this.#tables;
-    const where = { ...this.#wherePlain([name]), state: WAITING, ordering_hash: ANY_HASH };
+    const where = { ...this.#wherePlain([name]), state: WAITING };
     const [rows] = await tables.send([
       select('jobs', { columns: HOLDER_COLUMNS, where: { ...where, attempts: { atLeast: 1 } } }),
     ]);

@@ -4,8 +4,17 @@
  * replica can't add duplicates.
  */
 import { type Expression, LATE_MS_MAX } from '../../client/schedule/expression.ts';
+import { ATTEMPT_COLUMNS, closeAttempt } from '../history.ts';
 import type { Send } from '../host.ts';
-import { ACTIVE, changeJob, selectLiveWorkers, toCancelled, updateJob } from '../job-rows.ts';
+import {
+  ACTIVE,
+  changeJob,
+  isFailing,
+  listPolledTypes,
+  selectLiveWorkers,
+  toCancelled,
+  updateJob,
+} from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import type { JobRow, ScheduleRow } from '../store/schema.ts';
 import { toKey } from '../store/schema.ts';
@@ -28,21 +37,22 @@ const OPEN_COLUMNS = [
   'key',
   'state',
   'attempt_id',
-  'attempts',
   'worker',
   'scheduled_at',
   'requested_at',
-  'started_at',
   'updated_at',
   'failures',
   'retention_ms',
   'ordering_hash',
+  ...ATTEMPT_COLUMNS,
 ] as const;
 type OpenRun = Pick<JobRow, (typeof OPEN_COLUMNS)[number]>;
 
 export class Timetable implements Selector {
   readonly name: string;
   readonly isExclusive: boolean;
+  /** If this is false, the timetable doesn't set any timers, and only advances when it's asked to. */
+  readonly isWorker: boolean;
   readonly #worker: Worker;
   readonly #tables: Tables;
   readonly #settings: Rules & Expression;
@@ -60,10 +70,15 @@ export class Timetable implements Selector {
   #isStopped = false;
   #cancelTimer = (): void => {};
 
-  constructor(worker: Worker, name: string, settings: Rules & Expression) {
+  constructor(
+    worker: Worker,
+    name: string,
+    settings: Rules & Expression & { readonly isWorker: boolean },
+  ) {
     const { tables } = worker.services;
     this.name = name;
     this.isExclusive = settings.overlap !== 'allow';
+    this.isWorker = settings.isWorker;
     this.#worker = worker;
     this.#tables = tables;
     this.#settings = settings;
@@ -75,6 +90,11 @@ export class Timetable implements Selector {
   /** Stores the schedule if necessary, and opens or skips the runs that are due. */
   catchUp(): Promise<void> {
     return this.#loop.runOnce();
+  }
+
+  async catchUpOrThrow(): Promise<void> {
+    await this.#loop.runOnce();
+    await this.#loop.settle();
   }
 
   /**
@@ -98,12 +118,14 @@ export class Timetable implements Selector {
 
   /**
    * Returns the runs that may start, which is only the oldest unless overlap is allowed. While the
-   * schedule is paused, only runs requested since the pause qualify.
+   * schedule is paused, only runs requested since the pause qualify, and those that just need their `onFailure`.
    */
   async listKeys(): Promise<string[]> {
     const [[row], open] = await this.#tables.send([this.#selectRow(), this.#selectOpen()]);
     if (this.isExclusive && open.some(({ state }) => state === 'running')) return [];
-    const ready = open.filter((run) => (run.requested_at ?? 0) >= (row?.paused_at ?? 0));
+    const ready = open.filter(
+      (run) => isFailing(run) || (run.requested_at ?? 0) >= (row?.paused_at ?? 0),
+    );
     return ready.slice(0, this.isExclusive ? 1 : undefined).map(({ key }) => key);
   }
 
@@ -119,11 +141,21 @@ export class Timetable implements Selector {
     }
     const isNewlyLost = this.#lostDefiner !== row.defined_by;
     this.#lostDefiner = row.defined_by;
-    const isOwnPattern =
-      row.cron === this.#settings.cron && row.time_zone === this.#settings.timeZone;
     // Replicas with the same expression as the missing worker get one poll interval to take its
     // place.
-    return isNewlyLost && !isOwnPattern;
+    return isNewlyLost && !this.#hasOwnExpression(row);
+  }
+
+  #hasOwnExpression({ cron, time_zone }: ScheduleRow): boolean {
+    return cron === this.#settings.cron && time_zone === this.#settings.timeZone;
+  }
+
+  /** A process that isn't a worker has no lease to back its expression, so it only replaces one that no live worker stored. */
+  async #shouldDefine(row: ScheduleRow): Promise<boolean> {
+    if (this.#hasOwnExpression(row)) return false;
+    const [live] = await this.#tables.send([selectLiveWorkers(this.#tables)]);
+    const definer = live.find(({ key }) => key === row.defined_by);
+    return !definer || !listPolledTypes(definer).some(({ name }) => name === this.name);
   }
 
   /**
@@ -135,8 +167,10 @@ export class Timetable implements Selector {
     if (this.#isStopped) return;
     // Register as a worker first, or other replicas would assume that we're dead and replace our
     // expression.
-    if (this.#definesFromMs !== undefined) await this.#worker.announce();
+    if (this.isWorker && this.#definesFromMs !== undefined) await this.#worker.announce();
     const [[seen]] = await tables.send([this.#selectRow()]);
+    if (!this.isWorker && seen)
+      this.#definesFromMs = (await this.#shouldDefine(seen)) ? tables.calendarNow() : undefined;
     const isDecided = seen && this.#definesFromMs === undefined && !this.#isDue(seen);
     const row = isDecided
       ? seen
@@ -156,8 +190,9 @@ export class Timetable implements Selector {
     // Missed runs that were queued together don't cancel each other.
     const isOvertaken = (row: OpenRun) =>
       open.some((next) => next.attempts === 0 && next.updated_at > row.started_at!);
-    for (const row of open.filter((run) => run.state === 'running' && isOvertaken(run))) {
-      const change = { ...toCancelled(tables, row), error: 'the next run was due' };
+    for (const row of open.filter((run) => isInProgress(run) && isOvertaken(run))) {
+      const cancelled = { ...toCancelled(tables, row), error: 'the next run was due' };
+      const change = closeAttempt(tables, { row, change: cancelled }, { outcome: 'cancelled' });
       await changeJob(tables, { row, change }, {});
       this.#worker.abortAttempt({ ...row, name: this.name }, 'cancelled');
     }
@@ -192,7 +227,7 @@ export class Timetable implements Selector {
       selectLiveWorkers(tables),
     ]);
     const running = open.filter(
-      (run) => run.state === 'running' && live.some((one) => one.key === run.worker),
+      (run) => isInProgress(run) && live.some((one) => one.key === run.worker),
     );
     return { stored: stored!, open, running };
   }
@@ -288,7 +323,7 @@ export class Timetable implements Selector {
     const { host } = this.#tables;
     const clock = host.test?.clock ?? host.clock;
     this.#cancelTimer();
-    if (next_at === null || this.#isStopped) return;
+    if (next_at === null || this.#isStopped || !this.isWorker) return;
     const leftMs = next_at - this.#tables.calendarNow();
     if (leftMs <= 0) this.#loop.wake();
     else this.#cancelTimer = clock.wakeAt(clock.now() + leftMs, () => this.#loop.wake(), true);
@@ -305,6 +340,11 @@ export class Timetable implements Selector {
       orderBy: ['id'],
     });
   }
+}
+
+/** A run whose `onFailure` is running has already ended, so it's neither cancelled by a later run nor a reason to skip one. */
+function isInProgress(run: OpenRun): boolean {
+  return run.state === 'running' && !isFailing(run);
 }
 
 function toMoments({ cron, time_zone, next_at, decided_at, paused_at }: ScheduleRow): Moments {

@@ -2,7 +2,8 @@
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Job, JobOptions } from '../calls.ts';
+import type { Job, JobOptions, JobTypeOptions } from '../calls.ts';
+import type { JobChange } from '../job-rows.ts';
 import { encodeValue } from '../values.ts';
 
 export interface Definition {
@@ -12,12 +13,17 @@ export interface Definition {
   readonly initialCheckpoint: string | null;
   readonly concurrency: number;
   readonly retries: number;
+  /** False if the application set `retries` or `atMostOnce`, which an `idempotentFor` window must not override. */
+  readonly hasDefaultRetries: boolean;
   readonly backoffMs: number;
+  readonly backoffMsMax: number;
   readonly timeout: Duration | undefined;
   readonly stalledMs: number;
   readonly atMostOnce: boolean;
   readonly coalesce: boolean;
   readonly isWorker: boolean;
+  readonly keepPayload: boolean;
+  readonly onFailure: JobOptions['onFailure'];
   /** A schedule only takes its scheduled runs, and any other job type never takes them. */
   readonly isSchedule?: boolean;
 }
@@ -32,7 +38,21 @@ const OPTIONS: OptionNames<JobOptions> = {
   atMostOnce: 'boolean',
   coalesce: 'boolean',
   worker: 'boolean',
+  keepPayload: 'boolean',
+  onFailure: 'function',
 };
+const BACKOFF_MS_MAX = 3_600_000;
+
+/** Returns the options that go in a job's row, because processes that don't have the definition act on them too. */
+export function toStoredOptions({
+  keepPayload,
+  onFailure,
+}: JobTypeOptions & Pick<JobOptions, 'onFailure'>): JobChange {
+  return {
+    erases_payload: keepPayload === false || null,
+    has_failure_handler: onFailure !== undefined || null,
+  };
+}
 
 /** Throws `invalid-argument` if the handler or an option is invalid. */
 export function parseDefinition(
@@ -40,8 +60,6 @@ export function parseDefinition(
   handler: Definition['handler'],
   options: JobOptions,
 ): Definition {
-  if (typeof handler !== 'function')
-    throw invalidArgument('Expected defineJob(name, (payload, job) => …, options).');
   checkOptions(options, OPTIONS);
   const { concurrency = 5, atMostOnce = false, retries = atMostOnce ? 0 : 3, timeout } = options;
   if (!Number.isInteger(concurrency) || concurrency < 1)
@@ -54,6 +72,7 @@ export function parseDefinition(
     );
   if (timeout !== undefined && parseDurationStrict(timeout, 'timeout') === 0)
     throw invalidArgument('timeout: expected a duration greater than 0.');
+  const backoffMs = parseDurationStrict(options.backoff ?? '1s', 'backoff');
   return {
     name,
     handler,
@@ -62,9 +81,13 @@ export function parseDefinition(
     retries,
     timeout,
     atMostOnce,
-    backoffMs: parseDurationStrict(options.backoff ?? '1s', 'backoff'),
+    hasDefaultRetries: options.retries === undefined && !atMostOnce,
+    backoffMs,
+    backoffMsMax: Math.max(backoffMs, BACKOFF_MS_MAX),
     stalledMs: Math.ceil(parseDurationStrict(options.stalledAfter ?? '15m', 'stalledAfter')),
     coalesce: options.coalesce ?? false,
     isWorker: options.worker ?? true,
+    keepPayload: options.keepPayload ?? true,
+    onFailure: options.onFailure,
   };
 }

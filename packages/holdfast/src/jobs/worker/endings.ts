@@ -6,8 +6,21 @@ import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
+import { isRetryable } from '../effects/rules.ts';
 import { describeFailure } from '../error-texts.ts';
-import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
+import { ATTEMPT_COLUMNS, type AttemptEnd } from '../history.ts';
+import {
+  afterCrash,
+  afterHandOver,
+  eraseIfAsked,
+  isFailing,
+  type JobChange,
+  toCancelled,
+  toWaiting,
+} from '../job-rows.ts';
+import { toValueColumns } from '../large-values.ts';
+import { FOR_EVER } from '../limits.ts';
+import { findOpenCalls } from '../ordering/doubts.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
 import type { Definition } from './definition.ts';
@@ -24,19 +37,18 @@ export const TAKEN_COLUMNS = [
   'enqueue_id',
   'attempt_id',
   'commits',
-  'attempts',
   'failures',
   'crashes',
-  'holder',
   'at_most_once',
   'scheduled_at',
-  'started_at',
   'stalls_at',
   'retention_ms',
   'is_awaited',
   'payload_hash',
   'ordering_key',
   'ordering_hash',
+  'unique_hash',
+  ...ATTEMPT_COLUMNS,
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
@@ -52,6 +64,8 @@ export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 export interface Interruption {
   readonly kind: 'error' | 'hand-over' | 'conflict' | 'crash';
   readonly error: unknown;
+  /** Set if the `error` is that the attempt ran out of time. */
+  readonly isTimeout?: boolean;
 }
 
 export type Ending =
@@ -68,7 +82,6 @@ export interface Subject {
 const CONFLICT_PAUSE_MS = 100;
 const CONFLICT_PAUSE_MS_MAX = 2_000;
 const FREE_CONFLICTS_MS = 60_000;
-const BACKOFF_MS_MAX = 3_600_000;
 
 /**
  * Conflicts are normal, so they don't use up retries at first. But a job may lose every time, so they count as errors once
@@ -84,14 +97,15 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
     case 'completed': {
+      if (isFailing(row)) return afterFailureHandler(row);
       // A process that only enqueues jobs may not have the worker's `retention`, so the longer one applies.
       const retentionMs = Math.max(row.retention_ms, tables.host.retentionMs);
       // Scheduled runs don't expire, because `historyMax` prunes them instead.
       const expires_at = row.scheduled_at === null ? tables.now() + retentionMs : null;
       return {
         state: 'completed',
-        result: ending.result,
-        payload: null,
+        ...toValueColumns('result', ending.result),
+        ...eraseIfAsked(row),
         recent_checkpoints: null,
         error: null,
         error_detail: null,
@@ -124,6 +138,43 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
   }
 }
 
+/** Describes an attempt for the job's history. */
+export function toAttemptEnd(ending: Exclude<Ending, { kind: 'completed' }>): AttemptEnd {
+  if (ending.kind === 'snooze') return { outcome: 'snoozed' };
+  if (ending.kind === 'hand-over') return { outcome: 'handed-over' };
+  return { outcome: ending.isTimeout ? 'timeout' : ending.kind, ...describeFailure(ending.error) };
+}
+
+/** Taking the job counted as an attempt, but only the job's own handler makes attempts. */
+function afterFailureHandler({ attempts }: TakenJob): JobChange {
+  return {
+    state: 'failed',
+    failure_handler: 'completed',
+    failure_handler_error: null,
+    attempts: attempts - 1,
+  };
+}
+
+/**
+ * Keeps a job retrying after it has run out of its default retries, for as long as the provider would deduplicate its unanswered
+ * calls. This asks the effects table, because the attempt may have timed out mid-call, or failed before it reached the effect.
+ */
+export async function retryWhileDeduplicated(
+  subject: Subject,
+  { ending, change }: { readonly ending: Ending; readonly change: JobChange },
+): Promise<JobChange> {
+  const { tables, definition, row } = subject;
+  const givesUp = change.state === 'failed' || change.state === 'in-doubt';
+  if (!givesUp || !definition.hasDefaultRetries) return change;
+  if (ending.kind !== 'error' || !canRetryHelp(ending.error)) return change;
+  const calls = await findOpenCalls(tables, row, FOR_EVER);
+  const nowMs = tables.now();
+  if (calls.length === 0 || !calls.every((call) => isRetryable(call, nowMs))) return change;
+  // The attempt that runs when the window closes marks the job as in doubt.
+  const leftMs = Math.min(...calls.map((call) => call.retryable_until!)) - nowMs;
+  return { ...change, effect_id: null, ...toBackingOff(subject, leftMs) };
+}
+
 /** Short snoozes add up to a stall, because the job may be polling for something that never happens. A long one is deliberate. */
 function toSnoozed({ tables, definition, row }: Subject, delayMs: number): JobChange {
   // A scheduled run holds back the later ones, so it has to be reported either way.
@@ -135,16 +186,18 @@ function toSnoozed({ tables, definition, row }: Subject, delayMs: number): JobCh
   };
 }
 
-function afterError({ tables, definition, row }: Subject, error: unknown): JobChange {
+function canRetryHelp(error: unknown): boolean {
   const obstacle = findObstacle(error);
   const isMistake = (['invalid-argument', 'idempotency-conflict'] as const).some((code) =>
     HoldfastError.is(error, code),
   );
-  const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
-  if (canRetryHelp && !isNonRetryable(error) && row.failures < definition.retries) {
-    const backoffMs = findBackoffMs(definition.backoffMs, row.failures);
-    return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(backoffMs) };
-  }
+  return (obstacle ? obstacle.mayRetry : !isMistake) && !isNonRetryable(error);
+}
+
+function afterError(subject: Subject, error: unknown): JobChange {
+  const { tables, definition, row } = subject;
+  if (canRetryHelp(error) && row.failures < definition.retries) return toBackingOff(subject);
+  const obstacle = findObstacle(error);
   if (!obstacle || row.at_most_once) return { state: 'failed' };
   const { id, state } = obstacle.effect;
   // Check an in-doubt job right away, in case its effect was resolved after the attempt read it.
@@ -162,15 +215,22 @@ export function unrecordedError({ kind }: Ending, cause: unknown): Error {
   return new Error(text.replace(/[^ -~]/g, '?'));
 }
 
+/** `change` is undefined if the attempt couldn't record its outcome. */
 export function logEnding(
   { host }: Tables,
-  row: Pick<JobRow, 'name' | 'id' | 'attempts'> & { readonly state: JobRow['state'] | undefined },
+  {
+    row,
+    change,
+  }: { row: Pick<JobRow, 'name' | 'id' | 'attempts' | 'failure_handler'>; change?: JobChange },
   { kind, error }: Interruption,
 ): void {
-  const { name, id, attempts, state } = row;
-  const next = describeNextState(state);
-  const text = `Attempt ${attempts} of the "${name}" job "${id}" stopped, and the job ${next}: ${describeFailure(error).error}`;
-  const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
+  const { name, id, attempts } = row;
+  const what = isFailing(row)
+    ? `The onFailure handler of the "${name}" job "${id}" stopped, and ${describeNextHandlerState(change)}`
+    : `Attempt ${attempts} of the "${name}" job "${id}" stopped, and the job ${describeNextState(change)}`;
+  const hasGivenUp = change?.state === 'failed' || change?.failure_handler === 'pending';
+  const level = kind === 'error' || kind === 'crash' || hasGivenUp ? 'error' : 'info';
+  const text = `${what}: ${describeFailure(error).error}`;
   host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
 }
 
@@ -179,15 +239,27 @@ export function logLapse({ host }: Tables, { name, id, attempts }: TakenJob, ms:
   host.log('error', text, { job: name, id, attempt: attempts, worker: host.holder });
 }
 
-/** `state` is undefined if the attempt couldn't record its outcome. */
-function describeNextState(state: JobRow['state'] | undefined): string {
-  if (state === undefined) return 'has moved on without it';
+function describeNextState(change: JobChange | undefined): string {
+  if (!change) return 'has moved on without it';
+  const { state, failure_handler } = change;
+  if (failure_handler === 'pending') return 'has given up, so its onFailure handler runs next';
+  if (state === 'in-doubt') return 'is now waiting for someone to resolve its effect';
   return state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
 }
 
-/** The delay before a retry, which doubles with each of the earlier `failures`. */
-function findBackoffMs(firstMs: number, failures: number): number {
+function describeNextHandlerState(change: JobChange | undefined): string {
+  if (!change) return 'the job has moved on without it';
+  if (change.state !== 'failed') return 'will run again';
+  return change.failure_handler === 'failed'
+    ? "won't run again, so the job has failed without its writes"
+    : 'had already committed';
+}
+
+/** The delay before a retry doubles with each of the job's earlier failures. */
+function toBackingOff({ tables, definition, row }: Subject, delayMsMax = Infinity): JobChange {
+  const { backoffMs, backoffMsMax } = definition;
   // After enough failures, the factor overflows to Infinity, and 0 times Infinity is NaN.
-  if (firstMs === 0) return 0;
-  return Math.min(firstMs * 2 ** failures, Math.max(firstMs, BACKOFF_MS_MAX));
+  const doubledMs = backoffMs === 0 ? 0 : backoffMs * 2 ** row.failures;
+  const delayMs = Math.floor(Math.min(doubledMs, backoffMsMax, delayMsMax));
+  return { ...toWaiting(row), due_at: tables.calendarNow() + delayMs };
 }

@@ -3,7 +3,7 @@ import { abortable, endOf } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { watchForDeadlock } from '../../client/nesting.ts';
 import { abortError, withOutcome } from '../../model/errors.ts';
-import { type JobList, prepareJobs, storeJobs } from '../enqueue.ts';
+import { type JobList, type JobType, prepareJobs, storeJobs } from '../enqueue.ts';
 import type { Limits } from '../host.ts';
 import { waitError } from '../limits.ts';
 import { missingRowError } from '../retention.ts';
@@ -23,19 +23,23 @@ const NEEDS_KEY =
 
 export async function enqueueAndWait<T>(
   worker: Worker,
-  { name, jobs }: { readonly name: string; readonly jobs: JobList },
+  { type, jobs }: { readonly type: JobType; readonly jobs: JobList },
   limits: Limits,
 ): Promise<T> {
   const { tables } = worker.services;
+  const { name } = type;
   return await waitForResult(worker, { ...limits, name }, async () => {
-    const job = { is_awaited: true, ...prepareJobs(tables, { name }, jobs).rows[0]! };
+    const job = { is_awaited: true, ...prepareJobs(tables, type, jobs).rows[0]! };
     let duplicates = await worker.find(name)?.enqueueHere(job, limits);
     if (!duplicates) {
       duplicates = await storeJobs(tables, [job], limits);
-      if (duplicates.length === 0) worker.offerNew(name, [job]);
+      if (duplicates.size === 0) worker.offerNew(name, [job]);
     }
-    const [stored] = duplicates;
-    return { isNew: !stored, ...job, enqueue_id: (stored ?? job).enqueue_id };
+    const existing = duplicates.get(job.key);
+    const { key, id, enqueue_id } = existing ?? job;
+    // If another job has the unique key, we don't know its ordering key until we've read its row.
+    const ordering_hash = key === job.key ? (job.ordering_hash ?? null) : null;
+    return { name, key, id, enqueue_id, ordering_hash, isNew: !existing };
   });
 }
 

@@ -7,6 +7,7 @@ import { randomId, yieldToEventLoop } from '../../base/node/system.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { FencedAttempt } from '../effects/request.ts';
+import { ATTEMPT_COLUMNS, closeAttempt } from '../history.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import type { Listener } from '../store/contract.ts';
@@ -27,14 +28,14 @@ const VALID_PART = 0.9;
 /** A handler's next step waits for a renewal if the lease is older than this, which leaves half a TTL for the step. */
 const FRESH_PART = 0.4;
 const DEADLINE_CHECKS_PER_TTL = 20;
-const COLUMNS = [
-  'key',
-  'state',
-  'attempt_id',
+const COLUMNS = ['key', 'state', 'attempt_id'] as const;
+const STRAY_COLUMNS = [
+  ...COLUMNS,
+  ...ATTEMPT_COLUMNS,
+  'commits',
   'crashes',
   'at_most_once',
   'error',
-  'holder',
   'ordering_hash',
 ] as const;
 
@@ -84,6 +85,11 @@ export class WorkerLease {
   /** If a blocked event loop or a pause has just let the lease expire, this is how long the process couldn't run. */
   get lapseMs(): number | undefined {
     return this.#lapseMs;
+  }
+
+  /** Throws the error of the last renewal, if it failed. No jobs can be taken until one succeeds. */
+  ensureRenewing(): Promise<void> {
+    return this.#loop.settle();
   }
 
   /** Publishes the job types that this process polls for. */
@@ -293,12 +299,25 @@ export class WorkerLease {
   /** A running job without an attempt is left over from a lost message or a restore. */
   #handOverStrayJobs(attempts: readonly LeasedAttempt[], rows: readonly RunningJob[]): void {
     const running = new Set([...attempts, ...this.attempts].map(({ row }) => nameOf(row)));
-    const limits = { waitMs: this.#tables.host.ttlMs / RENEWALS_PER_TTL };
     for (const row of rows) {
       if (running.has(nameOf(row)) || this.#taking.has(row.attempt_id)) continue;
       // If this fails, the next renewal finds the row again.
-      changeJob(this.#tables, { row, change: afterHandOver(row) }, limits).catch(() => {});
+      this.#handOver(row).catch(() => {});
     }
+  }
+
+  async #handOver(stray: RunningJob): Promise<void> {
+    const tables = this.#tables;
+    const limits = { waitMs: tables.host.ttlMs / RENEWALS_PER_TTL };
+    const read = select('jobs', { columns: STRAY_COLUMNS, where: stray });
+    const [[row]] = await tables.run([read], limits);
+    if (!row) return;
+    const change = closeAttempt(
+      tables,
+      { row, change: afterHandOver(row) },
+      { outcome: 'handed-over' },
+    );
+    await changeJob(tables, { row, change }, limits);
   }
 }
 

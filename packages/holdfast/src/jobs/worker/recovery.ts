@@ -3,6 +3,7 @@
  * in-doubt effect has since been resolved.
  */
 import { resumeJobs } from '../effects/table.ts';
+import { closeAttempt } from '../history.ts';
 import {
   afterCrash,
   attemptTag,
@@ -40,10 +41,11 @@ export async function takeOver(
         job: row.name,
         worker: host.holder,
       });
-    const change = await holdIfInDoubt(tables, { row, change: afterCrash(row) }, {});
-    const [count] = await tables.send([updateJob(tables, row, change)]);
     const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database.`;
-    if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });
+    const next = await holdIfInDoubt(tables, { row, change: afterCrash(row) }, {});
+    const change = closeAttempt(tables, { row, change: next }, { outcome: 'crash', error });
+    const [count] = await tables.send([updateJob(tables, row, change)]);
+    if (count === 1) logEnding(tables, { row, change }, { kind: 'crash', error });
   };
   await Promise.allSettled(rows.map(release));
 }

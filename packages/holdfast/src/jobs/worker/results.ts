@@ -8,6 +8,7 @@ import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { JobId } from '../../model/jobs.ts';
 import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
+import { LARGE, readValue } from '../large-values.ts';
 import { Loop } from '../loop.ts';
 import { whereHolder } from '../ordering/lookups.ts';
 import { type JobIdentity, OUTCOME, toRetiredKey } from '../retention.ts';
@@ -20,7 +21,9 @@ import { decodeValue } from '../values.ts';
 import type { WorkerLease } from './lease.ts';
 
 /** A job's final state, plus the original error if it was thrown in this process. */
-export type JobOutcome = Pick<JobChange, (typeof OUTCOME)[number]> & { readonly cause?: unknown };
+export type JobOutcome = Pick<JobChange, (typeof OUTCOME)[number] | 'large_result'> & {
+  readonly cause?: unknown;
+};
 
 export interface Watch {
   /** Resolves to `undefined` if the job is no longer in the database. */
@@ -40,6 +43,10 @@ interface WatchedJob {
   /** If the job's ID already existed, the stored key may differ from the caller's. */
   orderingHash: string | null;
   isWaiting: boolean;
+  /** The error that made the job give up, while its `onFailure` handler is pending. */
+  cause?: unknown;
+  /** Set while the job's large result is being read. */
+  reading?: Promise<void> | undefined;
 }
 
 const POLL_MS = 200;
@@ -77,7 +84,7 @@ export class Results {
     const { isNew, ordering_hash: orderingHash = null } = job;
     const identity = identify(job);
     const caller = deferred<JobOutcome | undefined>();
-    const watch = this.#watches.get(identity) ?? {
+    const watch: WatchedJob = this.#watches.get(identity) ?? {
       job,
       callers: new Set(),
       orderingHash,
@@ -141,11 +148,18 @@ export class Results {
     return this.#watches.get(identify(job))?.isWaiting === true;
   }
 
-  report(job: JobIdentity, outcome: JobOutcome | undefined): void {
+  report(
+    job: JobIdentity,
+    outcome: (JobOutcome & Pick<JobChange, 'failure_handler'>) | undefined,
+  ): void {
     const watch = this.#watches.get(identify(job));
     if (!watch) return;
+    if (outcome?.failure_handler === 'pending') watch.cause = outcome.cause;
     if (outcome && ACTIVE.includes(outcome.state!)) watch.isWaiting = needsWorker(outcome);
-    else for (const caller of watch.callers) caller.resolve(outcome);
+    else {
+      const final = outcome && { cause: watch.cause, ...outcome };
+      for (const caller of watch.callers) caller.resolve(final);
+    }
   }
 
   #listRemote(): WatchedJob[] {
@@ -161,7 +175,8 @@ export class Results {
       );
       for (const [at, watch] of watches.entries()) {
         const row = rows[at];
-        this.report(watch.job, row);
+        if (row?.result === LARGE) this.#reportLarge(watch, row);
+        else this.report(watch.job, row);
         if (!row) continue;
         watch.orderingHash = row.ordering_hash;
         watch.isWaiting ||= holders.some(
@@ -173,6 +188,18 @@ export class Results {
     const isNotified =
       this.#isListening && [...this.#watches.values()].every(({ job }) => job.isNew);
     return isNotified ? LISTENING_POLL_MS : POLL_MS;
+  }
+
+  /** Reads a large result in the background, so that it doesn't hold up the other callers. If that fails, the next poll tries again. */
+  #reportLarge(watch: WatchedJob, row: PolledJob): void {
+    const read = async (): Promise<void> => {
+      const large_result = await readValue(this.#tables, { row, column: 'result' }, {}).catch(
+        () => {},
+      );
+      if (large_result) this.report(watch.job, { ...row, large_result });
+      watch.reading = undefined;
+    };
+    watch.reading ??= read();
   }
 
   /** Returns each job's row. If a newer job has taken the ID, the outcome comes from the job's retired row. */
@@ -241,9 +268,9 @@ function needsWorker(job: Pick<JobChange, 'state'>): boolean {
  */
 export function readResult<T>(
   { name, id }: JobId,
-  { state, result = null, error, cause }: JobOutcome,
+  { state, result = null, large_result, error, cause }: JobOutcome,
 ): T {
-  if (state === 'completed') return decodeValue(result);
+  if (state === 'completed') return decodeValue(large_result ?? result);
   const options = { outcome: 'unknown', cause } as const;
   const job = `The "${name}" job "${id}"`;
   const remedy =

@@ -44,7 +44,18 @@ create table holdfast_guard.jobs (
   check_at timestamptz,
   check_id uuid,
   coalesced_into text collate "C",
-  coalesced_enqueue_id uuid
+  coalesced_enqueue_id uuid,
+  enqueued_at timestamptz,
+  history text,
+  progress bigint,
+  erases_payload boolean,
+  unique_key text collate "C",
+  unique_hash uuid,
+  has_failure_handler boolean,
+  failure_handler text collate "C",
+  failure_handler_error text,
+  large_payload text,
+  large_result text
 );
 create index on holdfast_guard.jobs (state, namespace, name, due_at, id);
 create index on holdfast_guard.jobs (parent, state) where parent is not null;
@@ -52,6 +63,7 @@ create index on holdfast_guard.jobs (expires_at) where expires_at is not null;
 create index on holdfast_guard.jobs (namespace, name, check_at) where check_at is not null;
 create index on holdfast_guard.jobs (ordering_hash, state, ticket, position) where ticket is not null;
 create unique index on holdfast_guard.jobs (has_key, ordering_hash) where has_key is not null;
+create unique index on holdfast_guard.jobs (unique_hash) where unique_hash is not null;
 
 create sequence holdfast_guard.tickets;
 
@@ -218,22 +230,24 @@ begin
   case request ->> 'action'
   when 'update jobs' then
     with changed as (
-      update holdfast_guard.jobs t set (state, commits, commit_id, failures, crashes, updated_at, stalls_at, check_at,
-        checkpoint, recent_checkpoints, result, expires_at, payload, error, error_detail, check_id) = (
+      update holdfast_guard.jobs t set (state, commits, commit_id, failures, crashes, updated_at, stalls_at, check_at, progress,
+        checkpoint, recent_checkpoints, result, expires_at, payload, large_payload, error, error_detail, check_id, unique_hash) = (
         select coalesce(n.state, t.state), coalesce(n.commits, t.commits), coalesce(n.commit_id, t.commit_id),
           coalesce(n.failures, t.failures), coalesce(n.crashes, t.crashes), coalesce(n.updated_at, t.updated_at),
-          coalesce(n.stalls_at, t.stalls_at), coalesce(n.check_at, t.check_at),
+          coalesce(n.stalls_at, t.stalls_at), coalesce(n.check_at, t.check_at), coalesce(n.progress, t.progress),
           case when 'checkpoint' <> all (cleared) then coalesce(n.checkpoint, t.checkpoint) end,
           case when 'recent_checkpoints' <> all (cleared) then coalesce(n.recent_checkpoints, t.recent_checkpoints) end,
           case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
           case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
           case when 'payload' <> all (cleared) then t.payload end,
+          case when 'large_payload' <> all (cleared) then t.large_payload end,
           case when 'error' <> all (cleared) then t.error end,
           case when 'error_detail' <> all (cleared) then t.error_detail end,
-          case when 'check_id' <> all (cleared) then t.check_id end
+          case when 'check_id' <> all (cleared) then t.check_id end,
+          case when 'unique_hash' <> all (cleared) then t.unique_hash end
         from jsonb_to_record(given -> t.key::text) n (state text, commits bigint, commit_id uuid, failures bigint, crashes bigint,
-          updated_at timestamptz, stalls_at timestamptz, check_at timestamptz, checkpoint text, recent_checkpoints text,
-          result text, expires_at timestamptz, cleared text[]))
+          updated_at timestamptz, stalls_at timestamptz, check_at timestamptz, progress bigint, checkpoint text,
+          recent_checkpoints text, result text, expires_at timestamptz, cleared text[]))
       where key = any (keys)
         and given -> key::text -> 'expected' <@ jsonb_build_object('state', state, 'attempt_id', attempt_id, 'commits', commits)
       returning key)
@@ -271,8 +285,8 @@ begin
 end
 $body$;
 
--- Marks the oldest due jobs as running, and returns them. Like the generic statement, it returns just their count if they're
--- too large. Only `run` calls this, and its settings apply.
+-- Marks the oldest due jobs as running, and returns them without their null columns. Like the generic statement, it returns
+-- just their count if they're too large. Only `run` calls this, and its settings apply.
 create function holdfast_guard.take_jobs(request jsonb) returns text
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -285,15 +299,17 @@ begin
     update holdfast_guard.jobs set attempts = attempts + 1, state = given ->> 'state', attempt_id = (given ->> 'attempt_id')::uuid,
       worker = (given ->> 'worker')::uuid, holder = given ->> 'holder', at_most_once = (given -> 'at_most_once')::boolean,
       started_at = (given ->> 'started_at')::timestamptz, updated_at = (given ->> 'updated_at')::timestamptz,
-      stalls_at = coalesce(stalls_at, (given ->> 'stalls_at')::timestamptz)
+      has_failure_handler = coalesce(has_failure_handler, (given -> 'has_failure_handler')::boolean),
+      stalls_at = coalesce(stalls_at, (given ->> 'stalls_at')::timestamptz),
+      erases_payload = coalesce(erases_payload, (given -> 'erases_payload')::boolean)
     where key = any (array(select key from holdfast_guard.jobs
       where state = wanted ->> 'state' and namespace = wanted ->> 'namespace' and name = wanted ->> 'name'
         and due_at <= (wanted ->> 'due_at')::timestamptz and scheduled_at is null
       order by due_at, id limit (request -> 'limit')::integer for update skip locked))
     returning key, name, id, state, payload, checkpoint, recent_checkpoints, error, enqueue_id, attempt_id, commits, attempts,
       failures, crashes, holder, at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash,
-      ordering_key, ordering_hash, due_at)
-  select count(*), json_agg(taken order by due_at, id) into counted, found_rows from taken;
+      ordering_key, ordering_hash, unique_hash, history, erases_payload, has_failure_handler, failure_handler, due_at)
+  select count(*), json_strip_nulls(json_agg(taken order by due_at, id)) into counted, found_rows from taken;
   return case when octet_length(found_rows) <= (request -> 'bytesMax')::integer then found_rows else counted::text end;
 end
 $body$;
@@ -303,7 +319,7 @@ $body$;
 create function holdfast_guard.fence_job(tag text, idle_ms integer, if_key uuid, if_state text, if_attempt_id uuid, if_commits bigint,
   to_state text, to_commits bigint, to_commit_id uuid, to_failures bigint, to_crashes bigint, to_checkpoint text,
   to_recent_checkpoints text, to_result text, to_updated_at timestamptz, to_stalls_at timestamptz, to_expires_at timestamptz,
-  to_check_at timestamptz, cleared text[])
+  to_check_at timestamptz, to_progress bigint, cleared text[])
 returns text language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
 set enable_seqscan = off set plan_cache_mode = force_generic_plan as $body$
 declare
@@ -313,15 +329,17 @@ begin
   update holdfast_guard.jobs set state = coalesce(to_state, state), commits = coalesce(to_commits, commits),
     commit_id = coalesce(to_commit_id, commit_id), failures = coalesce(to_failures, failures), crashes = coalesce(to_crashes, crashes),
     updated_at = coalesce(to_updated_at, updated_at), stalls_at = coalesce(to_stalls_at, stalls_at),
-    check_at = coalesce(to_check_at, check_at),
+    check_at = coalesce(to_check_at, check_at), progress = coalesce(to_progress, progress),
     checkpoint = case when 'checkpoint' <> all (cleared) then coalesce(to_checkpoint, checkpoint) end,
     recent_checkpoints = case when 'recent_checkpoints' <> all (cleared) then coalesce(to_recent_checkpoints, recent_checkpoints) end,
     result = case when 'result' <> all (cleared) then coalesce(to_result, result) end,
     expires_at = case when 'expires_at' <> all (cleared) then coalesce(to_expires_at, expires_at) end,
     payload = case when 'payload' <> all (cleared) then payload end,
+    large_payload = case when 'large_payload' <> all (cleared) then large_payload end,
     error = case when 'error' <> all (cleared) then error end,
     error_detail = case when 'error_detail' <> all (cleared) then error_detail end,
-    check_id = case when 'check_id' <> all (cleared) then check_id end
+    check_id = case when 'check_id' <> all (cleared) then check_id end,
+    unique_hash = case when 'unique_hash' <> all (cleared) then unique_hash end
   -- "is true" keeps the planner from using the index on `state`.
   where key = if_key and (state = if_state) is true and attempt_id = if_attempt_id and commits = if_commits;
   return '[' || is_held || ',' || found::integer || ']';
@@ -339,6 +357,33 @@ begin
   insert into holdfast_guard.idempotency_keys (key, namespace, id, payload_hash, result, expires_at)
   values (new_key, new_namespace, new_id, new_payload_hash, new_result, new_expires_at) on conflict do nothing;
   return '[' || is_held || ',' || found::integer || ']';
+end
+$body$;
+
+-- Runs an insert in the application's transaction, and returns how many rows it added. Above read committed, "on conflict do
+-- nothing" raises an error if the existing row is newer than the transaction's snapshot. We catch that error, so that a duplicate
+-- doesn't abort the transaction. The other serialization failures come with a detail message, and the application has to see those.
+create function holdfast_guard.insert_unique(statement text) returns bigint
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  added bigint;
+  detail text;
+begin
+  if current_setting('transaction_isolation') = 'read committed' then
+    -- An exception block starts a subtransaction, which is worth avoiding.
+    execute statement;
+    get diagnostics added = row_count;
+    return added;
+  end if;
+  begin
+    execute statement;
+    get diagnostics added = row_count;
+    return added;
+  exception when serialization_failure then
+    get stacked diagnostics detail = pg_exception_detail;
+    if detail <> '' then raise; end if;
+    return 0;
+  end;
 end
 $body$;
 

@@ -6,6 +6,7 @@ import {
   type JobId,
   WAITING_FOR_KEY_MAX,
 } from '../../../model/jobs.ts';
+import { listAttempts } from '../../history.ts';
 import type { Limits } from '../../host.ts';
 import { parseLimits } from '../../limits.ts';
 import { comparePlaces, firstInLine } from '../../ordering/lookups.ts';
@@ -43,6 +44,9 @@ export async function readHistory(
     resumedAtMs: row.requested_at ?? undefined,
     expiresAtMs: row.expires_at ?? undefined,
     failures: row.failures,
+    recentAttempts: listAttempts(row).map(
+      ({ error: _error, errorDetail: _detail, ...attempt }) => attempt,
+    ),
     hasCheckpoint: row.checkpoint !== null,
     hasChildren: children.length > 0,
     ahead: await readAhead(tables, row, limits),
