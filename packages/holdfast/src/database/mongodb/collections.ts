@@ -16,15 +16,15 @@ interface Index {
   readonly expireAfterSeconds?: number;
 }
 
+/** MongoDB considers two nulls to be duplicates, and `$exists` matches a null. These filters only match real values. */
+const IS_SET: Readonly<Record<string, unknown>> = { has_key: true, unique_hash: { $gt: '' } };
+
 const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])[] = [
   [MARKS, []],
   // This TTL index deletes the records of sessions that are no longer in use.
   [SESSIONS, [{ name: 'aliveAt_1', key: { aliveAt: 1 }, expireAfterSeconds: 3_600 }]],
   ...TABLES.map((table) => [tableName(table), listIndexes(table).map(toIndex)] as const),
 ];
-
-/** MongoDB considers two nulls to be duplicates, and `$exists` matches a null. These filters only match real values. */
-const IS_SET: Readonly<Record<string, unknown>> = { has_key: true, unique_hash: { $gt: '' } };
 
 function toIndex({ name, columns, by, isPartial, isUnique }: NamedIndex): Index {
   return {
