@@ -6,11 +6,14 @@
  *
  * Every page must be stored exactly once. The control stores its pages outside
  * `job.saveCheckpoint`.
+ *
+ * The same faults strike each step of a job that fails, as described in `jobs/failure-cases.ts`.
  */
 import assert from 'node:assert/strict';
 import { STORE_PACKAGES } from '#support/stores/index.ts';
 import type { Experiment } from '../../../scripts/experiment.ts';
 import type { Import } from './jobs/application.ts';
+import { strikeFailures } from './jobs/failure-cases.ts';
 import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
 import * as cases from './jobs/import-cases.ts';
 import {
@@ -31,7 +34,7 @@ const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
 export const experiment: Experiment = {
   about:
-    'import jobs store each page once despite a fault at any step (--database NAME, --case PATTERN)',
+    'jobs store each page once, and onFailure commits once, despite a fault at any step (--database NAME, --case PATTERN)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };
@@ -59,6 +62,7 @@ async function prove(stage: Stage): Promise<void> {
     stage.prove('starters that die', cases.killStarters),
     stage.prove('a killed run', cases.killRun),
     stage.prove('the control', (scene) => runControl(stage, scene)),
+    strikeFailures(stage),
     ...atEach(worker, strikeWorker),
     ...atEach(starter, strikeStarter),
   ]);

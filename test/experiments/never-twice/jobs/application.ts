@@ -1,8 +1,9 @@
 /**
- * The application code that the workers run: a paginated import, and charges through a payment
- * provider.
+ * The application code that the workers run: a paginated import, charges through a payment
+ * provider, and an export that always fails.
  */
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -48,6 +49,20 @@ export interface Charge {
   readonly killsWorkerIn?: 'call' | 'store';
 }
 
+export interface FailingExport {
+  /** With `crash`, the job has `atMostOnce`, and its handler waits for the proof to kill the process. */
+  readonly cause: 'error' | 'timeout' | 'crash';
+  /** Makes the control record the failure in a `catch` block instead of in `onFailure`. */
+  readonly usesCatch?: boolean;
+}
+
+const EXPORT_OPTIONS = {
+  error: { retries: 0 },
+  timeout: { retries: 0, timeout: '100ms' },
+  crash: { atMostOnce: true },
+} as const;
+/** A failure updates the job's row three times: to give up on the job, to claim it for `onFailure`, and to fence that handler. */
+const FAILURE_PHASES = ['give up', 'claim', 'fence'];
 const PAGES_MIN = 3;
 const DOWNLOAD_MS = 250;
 
@@ -75,6 +90,7 @@ export function createCalls(app: Application) {
         (payload: Charge, job) => chargeInJob(app, job, payload),
         options,
       ),
+    defineExport: (name: string, plan: FailingExport) => defineExport(app, name, plan),
     scheduleImport: (name: string, payload: Import) =>
       void holdfast.defineJob(name, (_, job) => importPages(app, job, payload), {
         cron: { every: '2s' },
@@ -126,6 +142,42 @@ async function importPages(
   );
   tell({ type: 'committed', id: job.id });
   return result;
+}
+
+function defineExport(app: Application, name: string, { cause, usesCatch }: FailingExport): void {
+  const { holdfast, notes, steps } = app;
+  const markFailed = (tx: unknown, reason: string) => {
+    steps.enter('before write');
+    return andThen(insert(app, tx, [name, reason]), () => steps.enter('after write'));
+  };
+  const handler = async (_: unknown, { signal }: Job<unknown>) => {
+    try {
+      await failExport(app, name, { cause, signal });
+    } catch (error) {
+      if (usesCatch) await notes.transaction(async (tx) => markFailed(tx, cause));
+      throw error;
+    }
+  };
+  // After a crash, the failure starts in a process that never ran the handler.
+  if (cause === 'crash') steps.expectUpdates(FAILURE_PHASES);
+  holdfast.defineJob(name, handler, {
+    ...EXPORT_OPTIONS[cause],
+    // A worker with a free slot would try to claim more jobs, which would shift the phases.
+    concurrency: 1,
+    onFailure: usesCatch ? undefined : (tx, { reason }) => markFailed(tx, reason),
+  });
+}
+
+async function failExport(
+  app: Application,
+  id: string,
+  { cause, signal }: FailingExport & { readonly signal: AbortSignal },
+): Promise<never> {
+  if (cause === 'crash') await callProvider(app, id, undefined);
+  if (cause !== 'error') await once(signal, 'abort');
+  app.steps.expectUpdates(FAILURE_PHASES);
+  app.steps.enter('throw');
+  throw new Error('The report could not be rendered.');
 }
 
 /** All runs fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */

@@ -69,8 +69,11 @@ export async function strike(
 
 async function loseAnswer({ place }: Scene, victim: Replica, step: string): Promise<void> {
   const proxy = victim.proxy!;
+  const [write] = WRITE.exec(step)!;
+  // On PostgreSQL, a routine runs the update that takes jobs.
+  const request = new RegExp(`(${write === 'update' ? 'update|take jobs' : write})\\b`);
   // The driver of MongoDB repeats a write once, which would hide the loss from the library.
-  proxy.loseAnswers(new RegExp(`${WRITE.exec(step)![0]}\\b`), place.store === 'mongodb' ? 2 : 1);
+  proxy.loseAnswers(request, place.store === 'mongodb' ? 2 : 1);
   victim.signal('SIGCONT');
   await until(() => proxy.lostAnswers > 0, 'a lost answer');
 }

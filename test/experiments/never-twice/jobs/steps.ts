@@ -23,6 +23,9 @@ export class Steps {
   readonly #counts = new Map<string, number>();
   readonly #breakpoint: Breakpoint | undefined;
   #firstTake: 'ahead' | 'running' | 'over' = 'ahead';
+  /** The phase of the whole process, which takes precedence over the async context. */
+  #phase: string | undefined;
+  #phasesAhead: string[] = [];
   #isInTransaction = false;
   #requests = 0;
   #nextRequest: RegExp | undefined;
@@ -56,6 +59,20 @@ export class Steps {
     this.#reach(phase, 'start');
   }
 
+  /**
+   * Moves the whole process to a phase. The library handles a failure outside the async context of
+   * the job's handler, so `run` can't label those requests.
+   */
+  enter(phase: string): void {
+    this.#phase = phase;
+    this.#reach(phase, 'start');
+  }
+
+  /** From now on, each update of the jobs table moves the whole process to the next of these phases. */
+  expectUpdates(phases: readonly string[]): void {
+    this.#phasesAhead = [...phases];
+  }
+
   /** Stops the process when any of its jobs reaches this step. An idle process stops after a while anyway. */
   stopAtNext(name: string): void {
     this.#next = { name, timer: setTimeout(() => this.#stop(), IDLE_MS) };
@@ -76,13 +93,17 @@ export class Steps {
     this.#requests++;
     if (this.#nextRequest?.test(text)) this.#stop();
     if (this.#firstTake === 'ahead' && TAKE.test(text)) this.#firstTake = 'running';
-    const phase =
-      this.#firstTake === 'running'
-        ? 'take'
-        : (this.#context.getStore()?.phase ?? findGroupPhase(text));
+    if (TAKE.test(text)) this.#phase = this.#phasesAhead.shift() ?? this.#phase;
+    const phase = this.#findPhase(text);
     if (!OCCASIONAL.test(text))
       this.#reach(phase, (COMMIT.exec(text) ?? WRITE.exec(text) ?? /\w+/.exec(text)!)[0]);
     if (/^(begin|commit|rollback$)/.test(text)) this.#isInTransaction = text.startsWith('begin');
+  }
+
+  #findPhase(text: string): string | undefined {
+    if (this.#phase) return this.#phase;
+    if (this.#firstTake === 'running') return 'take';
+    return this.#context.getStore()?.phase ?? findGroupPhase(text);
   }
 
   #reach(phase: string | undefined, request: string): void {

@@ -1,0 +1,125 @@
+/**
+ * Strikes a worker at each step of a job that fails with an error, a timeout, or a crash under
+ * `atMostOnce`. The steps run from the handler's error to the commit of `onFailure`, whose write
+ * must commit exactly once.
+ *
+ * The control makes the same write in a `catch` block. It repeats the write if its worker dies
+ * before the failure is recorded, and loses the write if its worker dies inside the handler.
+ */
+import assert from 'node:assert/strict';
+import type { FailingExport } from './application.ts';
+import { waitForCalls } from './charges.ts';
+import { type Fault, findSteps, listFaults, startVictim, strike } from './faults.ts';
+import type { Scene } from './scene.ts';
+import type { Counts, Stage } from './stage.ts';
+
+type Cause = FailingExport['cause'];
+
+/** Polls and renewals run at the same time, so this only matches the requests that every failure sends. */
+const STRUCK = new RegExp(
+  `^(${[
+    'throw: (start|set|select|find|begin)',
+    'give up: (update|commit)',
+    'claim: (update|commit|set|select|find)',
+    'fence: update',
+    'before write: (start|insert|update)',
+    'after write: (start|commit\\w*)',
+  ].join('|')})$`,
+);
+/** The short form strikes an error at each step, and the other causes only where they commit. */
+const COMMITS = /^(give up: update|after write: commit)/;
+const CONTROL_FAULT: Fault = { kind: 'SIGKILL', step: 'give up: update' };
+
+export async function strikeFailures(stage: Stage): Promise<void> {
+  const steps = await findFailureSteps(stage);
+  const proofs = (['crash', 'timeout', 'error'] as const).flatMap((cause) =>
+    listFaults(stage, selectSteps(stage, steps, cause)).map((fault) =>
+      stage.prove(`a failure by ${cause}: ${fault.kind} at "${fault.step}"`, (scene) =>
+        runCase(stage, scene, { cause, fault }),
+      ),
+    ),
+  );
+  await Promise.all([
+    ...proofs,
+    stage.prove('a failure by error: the control', (scene) => repeatWrite(stage, scene)),
+    stage.prove('a failure by crash: the control', (scene) => loseWrite(stage, scene)),
+  ]);
+}
+
+async function findFailureSteps(stage: Stage): Promise<string[]> {
+  const steps = await findSteps(stage, async (scene, worker) => {
+    await enqueueExport(scene);
+    await worker.call('defineExport', scene.name, { cause: 'error' });
+    await scene.waitForJob(scene.name, 'failed');
+  });
+  for (const needed of ['give up: update', 'claim: update', 'fence: update', 'after write: commit'])
+    assert(
+      steps.some((step) => step.startsWith(needed)),
+      `"${needed}" is not among the steps`,
+    );
+  return steps.filter((step) => STRUCK.test(step));
+}
+
+function selectSteps({ context }: Stage, steps: readonly string[], cause: Cause): string[] {
+  return steps
+    .filter((step) => context.long || cause === 'error' || COMMITS.test(step))
+    .filter((step) => cause !== 'crash' || !step.startsWith('throw'));
+}
+
+async function runCase(
+  stage: Stage,
+  scene: Scene,
+  { cause, fault }: { cause: Cause; fault: Fault },
+): Promise<Counts> {
+  const writes = await failUnder(stage, scene, { cause, fault });
+  assert.deepEqual(writes, [cause]);
+  const job = await scene.place.holdfast.jobs.get(scene.name, scene.name);
+  assert.deepEqual([job?.state, job?.failureHandler], ['failed', 'completed']);
+  return { [`failures by ${cause} written once`]: 1, [fault.kind]: 1 };
+}
+
+async function repeatWrite(stage: Stage, scene: Scene): Promise<Counts> {
+  const plan = { cause: 'error', fault: CONTROL_FAULT, usesCatch: true } as const;
+  assert.equal((await failUnder(stage, scene, plan)).length, 2, 'the control has done no harm');
+  return { 'control: failures written twice by a catch block': 1 };
+}
+
+async function loseWrite(stage: Stage, scene: Scene): Promise<Counts> {
+  const plan = { cause: 'crash', fault: CONTROL_FAULT, usesCatch: true } as const;
+  assert.equal((await failUnder(stage, scene, plan)).length, 0, 'the control has done no harm');
+  return { 'control: failures never written by a catch block': 1 };
+}
+
+/** Returns the committed writes. A paused worker resumes and shuts down first, so that no stale write can come after the count. */
+async function failUnder(
+  stage: Stage,
+  scene: Scene,
+  { fault, ...plan }: FailingExport & { readonly fault: Fault },
+): Promise<string[]> {
+  const { name, place } = scene;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, fault);
+  await enqueueExport(scene);
+  if (plan.cause === 'crash') await crashWorker(scene, plan);
+  await victim.call('defineExport', name, plan);
+  const takeoverMs = await strike(scene, { ...fault, victim }, async () => {
+    await successor.call('defineExport', name, plan);
+    await scene.waitForJob(name, 'failed');
+  });
+  stage.addTakeover(takeoverMs, fault);
+  if (victim.isAlive) await victim.terminate();
+  if (plan.cause === 'crash')
+    assert.equal(place.provider.account(name).calls, 1, 'a job with atMostOnce ran again');
+  return (await scene.readRows())(name);
+}
+
+async function enqueueExport({ name, place }: Scene): Promise<void> {
+  await place.holdfast.defineJob(name).enqueue(undefined, { id: name });
+}
+
+async function crashWorker(scene: Scene, plan: FailingExport): Promise<void> {
+  const worker = await scene.start();
+  await worker.call('defineExport', scene.name, plan);
+  await waitForCalls(scene, [scene.name]);
+  await worker.kill();
+}
