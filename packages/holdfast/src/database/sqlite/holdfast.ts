@@ -77,7 +77,7 @@ export interface SqliteHoldfast<D>
     name: string,
     when: Recurrence,
     callback: (tx: D, run: DatabaseScheduledRun) => Synchronous<T>,
-    options?: DatabaseScheduleOptions,
+    options?: DatabaseScheduleOptions<D>,
   ): DatabaseSchedule;
 }
 
