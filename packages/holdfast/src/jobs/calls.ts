@@ -207,7 +207,7 @@ export interface EnqueueManyResult {
   readonly created: number;
 }
 
-/** The options that also apply in a process that only enqueues jobs. @beta */
+/** The options that also apply in a process that only enqueues jobs. */
 export interface JobTypeOptions {
   /**
    * Whether a finished job keeps its payload until the job is pruned. With `false`, the payload is erased as soon as the job
