@@ -28,7 +28,8 @@ export class HoldfastQueue<Tx> implements MessageQueue {
     this.#holdfast = holdfast;
     this.#concurrency = concurrency;
     // There's no handler yet, so a process that never calls `listen` only enqueues.
-    this.#jobs = holdfast.defineJob<unknown>(name);
+    // Outgoing messages contain private keys, so don't keep them after they're delivered.
+    this.#jobs = holdfast.defineJob<unknown>(name, { keepPayload: false });
   }
 
   enqueue(message: unknown, options?: MessageQueueEnqueueOptions): Promise<void> {
@@ -57,7 +58,7 @@ export class HoldfastQueue<Tx> implements MessageQueue {
       async (message: unknown) => {
         await handler(message);
       },
-      { concurrency: this.#concurrency },
+      { concurrency: this.#concurrency, keepPayload: false },
     );
     await once(signal, 'abort');
     await worker.stop({ drain: '20s' });

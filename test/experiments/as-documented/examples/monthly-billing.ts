@@ -38,8 +38,9 @@ export const story = defineStory({
     app.start('operator', 'holdfast cron run billing --extra');
     await red.paused();
     app.start('blue', 'service.ts');
+    // Ada's job is the only one left, and it's still retrying after its three default retries.
     await until(
-      "select array_agg(state) = '{in-doubt}' from holdfast_guard.jobs where state <> 'completed'",
+      "select count(*) = 1 and bool_and(state = 'waiting' and failures > 3) from holdfast_guard.jobs where state <> 'completed'",
     );
     const before = await listBills();
     await red.resume();
@@ -47,10 +48,10 @@ export const story = defineStory({
 
     await broken.stop();
     const repaired = await app.serve('provider', 'provider.ts');
-    for (const flag of ['', ' --extra']) {
-      await app.run('operator', `holdfast cron run billing${flag}`);
-      await until("select bool_and(state = 'completed') from holdfast_guard.jobs");
-    }
+    const isDone = "select bool_and(state = 'completed') from holdfast_guard.jobs";
+    await until(isDone);
+    await app.run('operator', 'holdfast cron run billing --extra');
+    await until(isDone);
     const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
     return {
       'billed before the repair': before,
