@@ -2,18 +2,16 @@
  * Runs the code in docs/guides/delays-and-ordering.md as printed, on PostgreSQL. Each control
  * changes one thing in a sample.
  */
-import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { transformSync } from 'esbuild';
-import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import type pg from 'pg';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { count, openRecipe, type Recipe, transact } from '#support/recipes.ts';
 import { replaceOnce } from '#support/replace-once.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
-import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
-import type { Holdfast, JobHandle } from '../../packages/holdfast/src/index.ts';
+import type { JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 
@@ -27,9 +25,7 @@ type Tx = pg.PoolClient;
 type Change = readonly [from: string, to: string];
 
 /** What the blocks declare. A recipe only has its own names. */
-interface App {
-  readonly holdfast: Holdfast<Tx>;
-  readonly pool: pg.Pool;
+interface App extends Recipe {
   readonly reminders: JobHandle<Tx, unknown>;
   readonly webhooks: JobHandle<Tx, unknown>;
   readonly downloads: JobHandle<Tx, { url: string }>;
@@ -46,39 +42,10 @@ let postgres: Postgres;
 
 /** Runs the setup and one recipe in a new database. `stubs` has the functions that the page leaves to the reader. */
 async function open(recipe: string, stubs: object = {}, change?: Change): Promise<App> {
-  const url = new URL(postgres.url);
-  url.pathname = `guide_${randomUUID().slice(0, 8)}`;
-  await postgres.psql(`create database ${url.pathname.slice(1)}`);
   const source = `${SETUP}${change ? replaceOnce(recipe, ...change) : recipe}`;
-  const names = source.match(/(?<=^(const|async function) )\w+/gm)!;
-  const { code } = transformSync(source.replaceAll(/^import .*$/gm, ''), { loader: 'ts' });
-  const process = { env: { DATABASE_URL: url.href } };
-  const scope = { createHoldfast, pg, randomUUID, NonRetryableError, process, ...stubs };
-  const AsyncFunction = (async () => {}).constructor as FunctionConstructor;
-  const program = new AsyncFunction(...Object.keys(scope), `${code}return { ${names} };`);
-  const app: App = await program(...Object.values(scope));
-  onTestFinished(() => app.holdfast.close().then(() => app.pool.end()));
+  const app = await openRecipe<App>(postgres, source, { NonRetryableError, ...stubs });
   await app.pool.query(SCHEMA!);
   return app;
-}
-
-/** Runs `fn` in a transaction that belongs to the application, not to the guard. */
-async function transact({ pool }: App, fn: (tx: Tx) => Promise<unknown>): Promise<void> {
-  const tx = await pool.connect();
-  try {
-    await tx.query('begin');
-    await fn(tx);
-    await tx.query('commit');
-  } catch (error) {
-    await tx.query('rollback');
-    throw error;
-  } finally {
-    tx.release();
-  }
-}
-
-async function count({ pool }: App, rows: string): Promise<number> {
-  return Number((await pool.query(`select count(*) from ${rows}`)).rows[0].count);
 }
 
 function countJobs(app: App, state: string): Promise<number> {
