@@ -1,7 +1,7 @@
 /**
- * `node --expose-gc side.mjs SIDE URL JOBS MODE` times one library on an empty database and prints
- * JSON. Each job is a transaction with one insert. This runs in a separate project because the
- * other libraries need a newer Node.js.
+ * `node --expose-gc side.mjs SIDE URL JOBS MODE REDIS_URL` times one library on an empty database
+ * and prints JSON. Each job is a transaction with one insert in PostgreSQL, even if its queue is in
+ * Redis. This runs in a separate project because the other libraries need a newer Node.js.
  */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,10 +16,10 @@ const WAITING_JOBS = 100_000;
 const ORDERING_KEYS = 100;
 const PICKUPS = { warmUp: 50, timed: 50, pauseMs: 40 };
 
-const [side, connectionString, jobs, mode] = process.argv.slice(2);
+const [side, connectionString, jobs, mode, redisUrl] = process.argv.slice(2);
 const hasKeys = ['keys', 'backlog', 'burst'].includes(mode);
-const openPool = () =>
-  new pg.Pool({ connectionString, max: POOL_SIZE, idleTimeoutMillis: 0 })
+const openPool = (settings) =>
+  new pg.Pool({ connectionString, max: POOL_SIZE, idleTimeoutMillis: 0, ...settings })
     .on('error', console.error)
     .on('connect', (client) => client.on('error', console.error));
 const admin = openPool();
@@ -32,29 +32,37 @@ async function work(tx, id) {
   worked++;
 }
 
-async function workAlone(pool, id) {
+async function inTransaction(pool, callback) {
   const tx = await pool.connect();
   await tx.query('begin');
-  await work(tx, id);
+  await callback(tx);
   await tx.query('commit');
   tx.release();
 }
+
+const workAlone = (pool, id) => inTransaction(pool, (tx) => work(tx, id));
 
 /**
  * Each side has `add(name, ids)`, and `begin(name)`, which returns a function that stops the workers. For the pickup latency, it
  * also has `addOne(id)` and `listen(handler)`, which use the library's default settings.
  */
-async function openHoldfast() {
+async function openHoldfast(isFenced) {
   const { createHoldfast } = await import('holdfast/postgres');
-  const holdfast = await createHoldfast(openPool());
-  const finish = ({ id }, job) => job.complete((tx) => work(tx, id));
+  const pool = openPool();
+  const holdfast = await createHoldfast(pool);
+  const finish = ({ id }, job) =>
+    isFenced ? job.complete((tx) => work(tx, id)) : workAlone(pool, id);
+  const enqueue = (options) => holdfast.defineJob('pickup').enqueue(undefined, options);
   const byKey = (at) => (hasKeys ? { orderingKey: `key${at % ORDERING_KEYS}` } : {});
   return {
     add: (name, ids, optionsOf = byKey) =>
       holdfast
         .defineJob(name)
         .enqueueMany(ids.map((id, at) => ({ id, payload: { id }, ...optionsOf(at) }))),
-    addOne: (id) => holdfast.defineJob('pickup').enqueue(undefined, { id }),
+    addOne: (id) =>
+      mode === 'pickup-in-transaction'
+        ? inTransaction(pool, (tx) => enqueue({ id, tx }))
+        : enqueue({ id }),
     listen: (handler) => holdfast.defineJob('pickup', handler),
     begin: (name) => holdfast.defineJob(name, finish, { concurrency: AT_ONCE }).stop,
   };
@@ -93,16 +101,12 @@ async function openBoss(isFenced) {
   };
 }
 
-async function openGraphile() {
+async function openGraphile(isBatched) {
   const { Logger, makeWorkerUtils, run } = await import('graphile-worker');
   const common = { pgPool: openPool(), logger: new Logger(() => () => {}), noHandleSignals: true };
   const utils = await makeWorkerUtils(common);
-  const worker = {
-    concurrentJobs: AT_ONCE,
-    localQueue: { size: 200 },
-    completeJobBatchDelay: 5,
-    failJobBatchDelay: 5,
-  };
+  const batching = { localQueue: { size: 200 }, completeJobBatchDelay: 5, failJobBatchDelay: 5 };
+  const worker = { concurrentJobs: AT_ONCE, ...(isBatched && batching) };
   return {
     add: (identifier, ids) => utils.addJobs(ids.map((id) => ({ identifier, payload: { id } }))),
     addOne: (id) => utils.addJob('pickup', { id }),
@@ -113,6 +117,36 @@ async function openGraphile() {
       return () => runner.stop();
     },
   };
+}
+
+async function openBull(isOnRedis) {
+  const { createPostgresBackend, Queue, Worker } = await import('bullmq');
+  const pool = openPool();
+  const backend = isOnRedis ? undefined : createPostgresBackend;
+  const connection = isOnRedis ? { url: redisUrl } : await openBullPool();
+  return {
+    async add(name, ids) {
+      const queue = new Queue(name, { connection }, backend).on('error', console.error);
+      await queue.addBulk(ids.map((id) => ({ name, data: { id } })));
+      await queue.close();
+    },
+    begin(name) {
+      const options = { connection, concurrency: AT_ONCE };
+      const worker = new Worker(name, ({ data }) => workAlone(pool, data.id), options, backend);
+      worker.on('error', console.error);
+      return () => worker.close();
+    },
+  };
+}
+
+/** Given only a URL, each worker would open new connections while it's being timed, which no other side has to do. */
+async function openBullPool() {
+  const { DEFAULT_SCHEMA, runMigrations } = await import('bullmq');
+  const pool = openPool({ options: `-c search_path=${DEFAULT_SCHEMA}` });
+  const client = await pool.connect();
+  await runMigrations(client);
+  client.release();
+  return pool;
 }
 
 /** Copies a real row of Holdfast. The waiting copies are due, but after the timed jobs. */
@@ -178,7 +212,10 @@ async function measureRate(library) {
   return { ...figures, repeated: all - distinct };
 }
 
-/** Measures the time from the call that enqueues a job until its handler starts in another process. Both read the same clock. */
+/**
+ * Measures the time from the call that enqueues a job until its handler starts in another process. Both read the same clock. If
+ * the caller has its own transaction, the time includes all of that transaction.
+ */
 async function measurePickup(library) {
   const worker = fork(import.meta.filename, [side, connectionString, jobs, 'listen']);
   process.on('exit', () => worker.kill('SIGKILL'));
@@ -194,15 +231,20 @@ async function measurePickup(library) {
 
 const readClockMs = () => Number(process.hrtime.bigint()) / 1e6;
 const SIDES = {
-  holdfast: openHoldfast,
+  holdfast: () => openHoldfast(true),
+  'holdfast-unfenced': () => openHoldfast(false),
   boss: () => openBoss(true),
   'boss-batches': () => openBoss(false),
-  graphile: openGraphile,
+  graphile: () => openGraphile(false),
+  'graphile-batches': () => openGraphile(true),
+  'bull-postgres': () => openBull(false),
+  'bull-redis': () => openBull(true),
 };
 const library = await SIDES[side]();
 if (mode === 'listen') {
   await library.listen(() => void process.send(readClockMs()));
 } else {
-  console.log(JSON.stringify(await (mode === 'pickup' ? measurePickup : measureRate)(library)));
+  const measure = mode.startsWith('pickup') ? measurePickup : measureRate;
+  console.log(JSON.stringify(await measure(library)));
   process.exit(0);
 }
