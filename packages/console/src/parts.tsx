@@ -46,6 +46,7 @@ const TONES: Readonly<Record<string, string>> = {
   paused: 'warning',
   late: 'bad',
   failed: 'bad',
+  'gave-up': 'bad',
 };
 
 /** Turns `in-doubt` into `In doubt`. */

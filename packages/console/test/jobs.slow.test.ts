@@ -10,6 +10,7 @@ import { installed } from '#support/servers/daemon.ts';
 import { STORES } from '#support/stores/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
+import { deferred } from '../../holdfast/src/base/deferred.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
@@ -141,31 +142,201 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
   });
 
   test("tells a job's story, from a failed attempt to its checkpoint and effect", async () => {
-    const { holdfast, visit, texts } = await start();
+    const { holdfast, page, visit, click, texts } = await start();
     let attempts = 0;
     const imports = holdfast.defineJob(
       'import',
-      async (_, job) => {
+      async (_: { file: string }, job) => {
         if (++attempts === 1) await fail('disk full');
         await job.saveCheckpoint(1);
         await job.effect('notify', () => 'sent');
       },
       { initialCheckpoint: 0, backoff: '10ms' },
     );
-    await imports.enqueueAndWait(undefined, { id: 'january' });
+    await imports.enqueueAndWait({ file: 'january.csv' }, { id: 'january' });
     await visit('jobs/january?name=import');
     await texts('.story b').toEqual([
       'Enqueued',
-      "1 earlier attempt didn't finish",
-      'Ready to run',
+      'Attempt 1 threw an error',
       'Attempt 2 started',
       'Saved a checkpoint',
       'Called an external API',
       'Completed',
     ]);
+    await texts('.story li:has(time) b').toContain('Enqueued');
+    await texts('.story li:has-text("Attempt") p').toContainEqual(
+      expect.stringMatching(/^On .+\. It ran for [\d.]+ m?s\.$/),
+    );
+    expect(await page.locator('main').textContent()).not.toMatch(/disk full|january\.csv/);
+    await click('button', 'Show payload, result, and errors');
+    await texts('.hidden-data dl').toEqual([
+      expect.stringMatching(/january\.csv.*Attempt 1\nError: disk full/s),
+    ]);
   });
 
-  test('says that a job was taken over when its worker was lost', async () => {
+  test('says how many attempts are missing from a long history', async () => {
+    const { holdfast, visit, texts } = await start();
+    const imports = holdfast.defineJob('import', () => fail('no'), { retries: 11, backoff: 0 });
+    await expect(imports.enqueueAndWait(undefined, { id: 'a' })).rejects.toThrow();
+    await visit('jobs/a?name=import');
+    await texts('.story b').toEqual([
+      'Enqueued',
+      '2 earlier attempts',
+      ...Array.from({ length: 10 }, (_, at) => `Attempt ${at + 3} threw an error`),
+      'Failed',
+    ]);
+  });
+
+  test("shows a job's progress and unique key in the list and on its page", async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const end = deferred<void>();
+    const exports = holdfast.defineJob('export', (_, job) => {
+      job.updateProgress(42);
+      return end.promise;
+    });
+    await exports.enqueue(undefined, { id: 'a', uniqueKey: 'report/7' });
+    const bar = page.getByRole('progressbar', { name: 'Progress' });
+    await visit('jobs');
+    expect(await bar.getAttribute('value')).toBe('42');
+    await texts('a.row .note').toEqual(['unique key: report/7']);
+    await click('link', /report\/7/);
+    await texts('.facts').toEqual([expect.stringMatching(/Progress42%.*Unique keyreport\/7/)]);
+    expect(await bar.getAttribute('value')).toBe('42');
+    end.resolve();
+    await texts('h1 .badge').toEqual(['Completed']);
+    expect(await bar.count()).toBe(0);
+  });
+
+  test('only shows the start of a large payload or result', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const rows = Array.from({ length: 2_000_000 }, () => 1);
+    await holdfast
+      .defineJob('copy', (payload: number[]) => payload)
+      .enqueueAndWait(rows, { id: 'a' });
+    await visit('jobs/a?name=copy');
+    const response = page.waitForResponse(/api=job-data/);
+    await click('button', 'Show payload and result');
+    expect((await (await response).body()).length).toBeLessThan(10_000);
+    await texts('.hidden-data dd:has(pre)').toEqual(
+      Array(2).fill(expect.stringMatching(/^\[1,1,.*….*To see all 3\.8 MiB/)),
+    );
+  });
+
+  test('shows that a job has given up while its onFailure is pending, and only offers to skip that', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const exports = holdfast.defineJob('export', () => fail('no paper'), {
+      retries: 0,
+      backoff: '1m',
+      onFailure: () => fail('no table'),
+    });
+    await exports.enqueue(undefined, { id: 'a' });
+    await visit('jobs');
+    await texts('a.row :is(.note, .badge)').toEqual([
+      'Error: no paper',
+      'onFailure is being retried: Error: no table',
+      'Gave up',
+    ]);
+    await click('link', /no paper/);
+    await texts('.story b').toEqual([
+      'Enqueued',
+      'Attempt 1 threw an error',
+      'Gave up',
+      'onFailure is pending',
+    ]);
+    await texts('main button').toEqual([
+      'Cancel and skip onFailure',
+      'Show payload and full error',
+    ]);
+    await click('button', 'Cancel and skip onFailure');
+    await page.getByText('may never learn that the job failed').waitFor();
+    expect(await exports.get('a')).toMatchObject({ failureHandler: 'pending' });
+    await click('button', 'Confirm');
+    await texts('h1 .badge').toEqual(['Cancelled']);
+  });
+
+  test('warns about a job whose onFailure never committed, but not about one whose did', async () => {
+    const { holdfast, page, visit, texts } = await start();
+    const exports = holdfast.defineJob('export', () => fail('no paper'), {
+      retries: 0,
+      backoff: 0,
+      onFailure: (_, { id }) => id === 'lost' && fail('no table'),
+    });
+    for (const id of ['handled', 'lost'])
+      await expect(exports.enqueueAndWait(undefined, { id })).rejects.toThrow();
+    await page.getByText('such as "lost", and so has its onFailure handler').waitFor();
+    await visit('jobs');
+    await texts('a.row .rejected').toEqual(['onFailure failed: Error: no table']);
+    await visit('jobs/lost?name=export');
+    await texts('.notice.alarming').toEqual([expect.stringContaining('never committed')]);
+    await texts('.story pre').toEqual(['Error: no paper', 'Error: no table']);
+    await visit('jobs/handled?name=export');
+    await page.getByText('onFailure committed').waitFor();
+    expect(await page.locator('.notice.alarming').count()).toBe(0);
+  });
+
+  test("doesn't offer to resume a run whose onFailure is pending", async () => {
+    const { holdfast, page, visit, texts } = await start();
+    const options = { retries: 0, backoff: '1m', onFailure: () => fail('no table') } as const;
+    holdfast.schedule('billing', '0 2 1 * *', () => fail('no paper'), options);
+    await expect.poll(() => holdfast.schedules.list(), { timeout: WAIT_MS }).toHaveLength(1);
+    await holdfast.schedules.trigger('billing', { extra: true });
+    await visit('schedules/billing');
+    await page.getByText('The last run has given up').waitFor();
+    await texts('a.row .badge').toEqual(['Gave up']);
+    await texts('main button').toEqual(['Pause']);
+  });
+
+  test("warns before a cancellation erases a payload, and doesn't offer a retry afterward", async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const resets = holdfast.defineJob<string>('reset', { keepPayload: false });
+    await resets.enqueue('secret', { id: 'a' });
+    await visit('jobs/a?name=reset');
+    await click('button', 'Cancel the job');
+    await texts('.confirmation').toEqual([expect.stringContaining('erases its payload')]);
+    expect(await resets.get('a')).toMatchObject({ state: 'waiting', payload: 'secret' });
+    await click('button', 'Confirm');
+    await texts('.notice').toEqual([expect.stringContaining("can't be retried")]);
+    await texts('main button').toEqual(['Show payload and result']);
+    await click('button', 'Show payload and result');
+    await page.getByText("Erased, because the job's type has keepPayload: false").waitFor();
+  });
+
+  test('asks again before cancelling all failed jobs erases their payloads', async () => {
+    const { holdfast, page, visit, click, texts } = await start();
+    const resets = holdfast.defineJob('reset', (_: string) => fail('no'), {
+      retries: 0,
+      keepPayload: false,
+    });
+    await expect(resets.enqueueAndWait('secret', { id: 'a' })).rejects.toThrow();
+    await visit('jobs?name=reset');
+    // The browser would log the rejected request as an error.
+    page.removeAllListeners('console');
+    await click('button', 'Cancel all failed');
+    await click('button', 'Confirm');
+    await click('button', 'Cancel all failed and erase their payloads');
+    await texts('.confirmation').toEqual([expect.stringContaining("won't be able to retry")]);
+    expect(await resets.get('a')).toMatchObject({ state: 'failed', payload: 'secret' });
+    await click('button', 'Confirm');
+    await page.getByText(/Cancelled 1 failed job.*can't be retried/).waitFor();
+  });
+
+  test("explains why a job whose unique key is taken wasn't retried", async () => {
+    const { holdfast, page, visit, click } = await start();
+    const exports = holdfast.defineJob('export', () => fail('no'), { retries: 0 });
+    const key = { uniqueKey: 'report/7' };
+    await expect(exports.enqueueAndWait(undefined, { id: 'old', ...key })).rejects.toThrow();
+    await exports.enqueue(undefined, { id: 'new', delay: '1h', ...key });
+    await visit('jobs?name=export');
+    await click('button', 'Retry all failed');
+    await page.getByText('Skipped 1 job with a unique key').waitFor();
+    await visit('jobs/old?name=export');
+    // The browser would log the rejected request as an error.
+    page.removeAllListeners('console');
+    await click('button', 'Retry now');
+    await page.getByText('while the job "new" has its unique key').waitFor();
+  });
+
+  test('shows a crash in the history of a job whose worker was lost', async () => {
     const { holdfast, address, page, visit } = await start();
     await holdfast.defineJob('import').enqueue(undefined, { id: 'january' });
     // This is the row that a worker leaves behind when it crashes.
@@ -175,7 +346,10 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await pool.end();
     holdfast.defineJob('import', () => {});
     await visit('jobs/january?name=import');
-    await page.getByText(/1 attempt stopped because a worker crashed.* taken over/).waitFor();
+    await page
+      .getByText(/Attempt 1 crashed.*On gone.*The worker died/)
+      .first()
+      .waitFor();
     await page.getByText('Attempt 2 started').waitFor();
   });
 

@@ -512,7 +512,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     for (const { out } of [byName, byRun]) expect(out).toMatch(skipping);
     expect(JSON.parse((await run('jobs retry sync --failed --json')).out)).toMatchObject({
       count: 0,
-      skipped: { orderingKey: 4, atMostOnce: 0 },
+      skipped: { orderingKey: 4, atMostOnce: 0, uniqueKey: 0 },
     });
     for (const verb of ['retry', 'restart'])
       expect(await run(`jobs ${verb} sync a`)).toEqual(
@@ -594,6 +594,191 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await expectFindings(holdfast, []);
     await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
     expect(await expectFindings(holdfast, ['stalled-job'])).toContain('has stalled, snoozing');
+  });
+
+  test("shows a job's attempts, and only reveals their errors where an operator asks for them", async () => {
+    const { holdfast, run } = await start();
+    const imports = holdfast.defineJob(
+      'import',
+      (_: string, job) => {
+        if (job.attempt === 1) throw new Error(`${SECRET}${HOSTILE}\nsecond line`);
+        if (job.attempt === 2) job.snooze(1);
+      },
+      { backoff: 0 },
+    );
+    await imports.enqueueAndWait('january.csv', { id: 'a' });
+    const { out } = await run('jobs show import a');
+    expect(out).toMatch(/^enqueued +\d{4}-.*^payload +"january.csv"/ms);
+    expect(out.replace(/ +\d{4}-\S+Z +\d{4}-\S+Z +(\S+) +\S.*/g, ' $1')).toMatch(
+      new RegExp(`\n1 error\n  Error: ${SECRET}.*\n  second line\n2 snoozed\n3 completed\n`),
+    );
+    expect(out).not.toMatch(CONTROLS);
+    const admin = holdfast.console({ ...MOUNT, allowActions: true });
+    expect((await ask(admin, 'job&name=import&id=a')).text).not.toMatch(/tok_secret|january/);
+    expect((await ask(admin, 'job-data&name=import&id=a')).text).toContain(SECRET);
+  });
+
+  test('shows progress and unique keys, and says when a unique key prevents a retry', async () => {
+    const { holdfast, run } = await start();
+    const exports = holdfast.defineJob(
+      'export',
+      (_, job) => {
+        job.updateProgress(42);
+        return fail();
+      },
+      NO_RETRIES,
+    );
+    const key = { uniqueKey: 'report/7' };
+    await holdfast
+      .schedule('nightly', RARELY, (tx) => exports.enqueue(undefined, { id: 'old', tx, ...key }))
+      .triggerAndWait({ extra: true });
+    await reach(holdfast, 'export', { failed: 1 });
+    await exports.enqueue(undefined, { id: 'new', delay: '1h', ...key });
+    expect((await run('jobs')).out).toMatch(/^export +old +failed +42% .* report\/7 /m);
+    expect((await run('jobs --name nightly')).out).not.toMatch(/PROGRESS|UNIQUE KEY/);
+    expect((await run('jobs show export old')).out).toMatch(
+      /^progress +42%\nunique key +report\/7$/m,
+    );
+    for (const line of ['jobs retry export --failed', 'cron run nightly'])
+      expect((await run(line)).out).toMatch(/Retrying 0 .*Skipped 1 job with a unique key/);
+    expect(await run('jobs retry export old')).toEqual(
+      failed(EXIT.unavailable, 'the job "new" has its unique key'),
+    );
+  });
+
+  test('only prints all of a large payload with --json', async () => {
+    const { holdfast, run } = await start();
+    const payload = 'x'.repeat(4 * 2 ** 20 - 2);
+    await holdfast.defineJob<string>('import').enqueue(payload, { id: 'a' });
+    const { out } = await run('jobs show import a');
+    expect(out.length).toBeLessThan(10_000);
+    expect(out).toContain('add --json to see all 4.0 MiB');
+    expect(JSON.parse((await run('jobs show import a --json')).out).payload).toHaveLength(
+      payload.length,
+    );
+  });
+
+  test("a job whose onFailure is pending can't be retried, and is only cancelled with --force", async () => {
+    const { url, holdfast, run, expectFindings } = await start();
+    holdfast.defineJob('billing', fail, {
+      ...NO_RETRIES,
+      cron: RARELY,
+      backoff: '1m',
+      onFailure: () => Promise.reject(new Error('no table')),
+    });
+    await poll(() => holdfast.schedules.list()).toHaveLength(1);
+    const { id } = await holdfast.schedules.trigger('billing', { extra: true });
+    await poll(
+      async () => (await holdfast.jobs.get('billing', id))?.failureHandlerError,
+    ).toBeDefined();
+    for (const line of ['jobs', 'cron ls', 'cron history billing'])
+      expect((await run(line)).out).toMatch(/gave-up.*onFailure is being retried: Error: no table/);
+    expect((await run(`jobs show billing ${id}`)).out).toMatch(
+      /failure handler +pending\nfailure handler error +Error: no table.*has given up/s,
+    );
+    await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
+    const doctor = await expectFindings(holdfast, ['stalled-job']);
+    expect(doctor).toContain('waiting for its onFailure handler');
+    expect(doctor).not.toContain('jobs restart');
+
+    for (const line of [
+      `jobs retry billing ${id}`,
+      `jobs restart billing ${id}`,
+      'cron run billing',
+    ])
+      expect(await run(line)).toEqual(failed(EXIT.unavailable, "hasn't committed yet"));
+    expect(await run(`jobs cancel billing ${id}`)).toEqual(failed(EXIT.unavailable, '--force'));
+    expect((await run(`jobs cancel billing ${id} --force`)).out).toContain("won't run again");
+    expect(await holdfast.jobs.get('billing', id)).toMatchObject({
+      state: 'cancelled',
+      failureHandler: 'failed',
+    });
+  });
+
+  test('doctor points out a failed job whose onFailure never committed', async () => {
+    const { holdfast, run, expectFindings } = await start();
+    const exports = holdfast.defineJob('export', fail, {
+      ...NO_RETRIES,
+      backoff: 0,
+      onFailure: (_, { id }) => id === 'lost' && fail(),
+    });
+    await expect(exports.enqueueAndWait(undefined, { id: 'handled' })).rejects.toThrow();
+    expect(await expectFindings(holdfast, ['failed-job'])).not.toContain('onFailure');
+    await expect(exports.enqueueAndWait(undefined, { id: 'lost' })).rejects.toThrow();
+    expect(await expectFindings(holdfast, ['failed-job'])).toMatch(
+      /such as "lost", and so has its onFailure handler.*never committed/s,
+    );
+    expect((await run('jobs show export lost')).out).toMatch(
+      /failure handler +failed.*never committed/s,
+    );
+  });
+
+  test('a cancellation that erases a payload needs --erase-payload, and suggests no retry', async () => {
+    const { holdfast, run } = await start();
+    const resets = holdfast.defineJob('reset', (_: string) => fail(), {
+      ...NO_RETRIES,
+      keepPayload: false,
+    });
+    await resets.enqueueMany(['a', 'b'].map((id) => ({ id, payload: SECRET })));
+    await reach(holdfast, 'reset', { failed: 2 });
+    const lines = ['jobs cancel reset a', 'jobs cancel reset --failed'];
+    for (const line of lines)
+      expect(await run(line)).toEqual(failed(EXIT.unavailable, '--erase-payload'));
+    const admin = holdfast.console({ ...MOUNT, allowActions: true });
+    for (const action of ['cancel-job&id=a&force=true', 'cancel-failed'])
+      expect((await ask(admin, `${action}&name=reset`, POST)).status).toBe(409);
+    expect(await resets.get('a')).toMatchObject({ state: 'failed', payload: SECRET });
+
+    for (const line of lines) {
+      const { out } = await run(`${line} --erase-payload`);
+      expect(out).toContain("can't be retried");
+      expect(out).not.toMatch(/To undo|jobs retry/);
+    }
+    expect((await run('jobs show reset b')).out).toMatch(/payload +erased.*enqueue it again/s);
+    expect(await run('jobs retry reset b')).toEqual(failed(EXIT.unavailable, 'enqueue it again'));
+  });
+
+  test('says whether retrying would resolve an in-doubt effect', async () => {
+    const { url, holdfast, expectFindings } = await start();
+    const payments = holdfast.defineJob(
+      'pay',
+      (_, job) => job.effect(job.id, fail, { idempotentFor: '23h' }),
+      NO_RETRIES,
+    );
+    const readAdvice = () => expectFindings(holdfast, ['effect-in-doubt']);
+    const closeWindow = (id: string) =>
+      query(
+        url,
+        `update holdfast_guard.effects set retryable_until = ${LONG_AGO} where id = '${id}'`,
+      );
+    for (const id of ['a', 'b'])
+      await expect(payments.enqueueAndWait(undefined, { id })).rejects.toThrow();
+    const advice = await readAdvice();
+    expect(advice).toMatch(
+      /Until [\d-]+ \d\d:\d\d UTC, the provider deduplicates these calls.*simply retry/,
+    );
+    expect(advice).not.toContain('only helps');
+    await closeWindow('a');
+    expect(await readAdvice()).toContain('deduplicates 1 of these calls');
+    await closeWindow('b');
+    expect(await readAdvice()).toContain('No idempotentFor window is open');
+  });
+
+  test('a job that keeps retrying a deduplicated call is reported as stalled, with the reason', async () => {
+    const { url, holdfast, run, expectFindings } = await start();
+    const payments = holdfast.defineJob(
+      'pay',
+      (_, job) => job.effect('charge', fail, { idempotentFor: '23h' }),
+      { backoff: '10m' },
+    );
+    await payments.enqueue(undefined, { id: 'a' });
+    await poll(() => payments.get('a')).toMatchObject({ state: 'waiting', attempts: 1 });
+    await expectFindings(holdfast, []);
+    await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
+    expect(await expectFindings(holdfast, ['stalled-job'])).toMatch(
+      /waiting for a retry.*"charge" still has no response.*can safely keep retrying/s,
+    );
+    expect((await run('effects show charge')).out).toContain("you don't have to decide yet");
   });
 
   test('jobs that wait for the same effect are one finding, and an in-doubt job without one is reported', async () => {

@@ -103,5 +103,15 @@ export function HiddenData<T>(props: {
 
 export function jsonCell(value: unknown): ComponentChildren {
   if (value === undefined) return <span class="faint">None</span>;
-  return <pre>{JSON.stringify(value, null, 2)}</pre>;
+  return <LongText text={JSON.stringify(value, null, 2)} />;
+}
+
+/** Scrolls if the text is long, so it has to be reachable with the keyboard. */
+export function LongText({ text }: { readonly text: string }): JSX.Element {
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: Some browsers only scroll a focusable element with the keyboard.
+    <pre class="long" tabIndex={0}>
+      {text}
+    </pre>
+  );
 }

@@ -6,7 +6,11 @@ import {
   describeLastRun,
   type LockSchedule,
 } from '../../../holdfast/src/operator/lock-schedules.ts';
-import type { RunRow, ScheduleRow } from '../../../holdfast/src/operator/schedule-rows.ts';
+import {
+  RUN_GAVE_UP,
+  type RunRow,
+  type ScheduleRow,
+} from '../../../holdfast/src/operator/schedule-rows.ts';
 import { BulkRetryButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatElapsed, now } from '../clock.ts';
@@ -209,7 +213,7 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
 }
 
 function Control({
-  row: { name, state, isResumable },
+  row: { name, state, isResumable, hasGivenUp },
 }: {
   readonly row: ScheduleRow;
 }): JSX.Element {
@@ -223,21 +227,24 @@ function Control({
   };
   return (
     <section class="tools">
-      <BulkRetryButton
-        key={isResumable}
-        label={isResumable ? 'Resume the last run' : 'Run now'}
-        action="run"
-        query={{ name, extra: String(!isResumable) }}
-        warning={
-          isResumable
-            ? undefined
-            : "There's no unfinished run to resume. Running now starts an extra run from the beginning."
-        }
-        start={start}
-      />
+      {!hasGivenUp && (
+        <BulkRetryButton
+          key={isResumable}
+          label={isResumable ? 'Resume the last run' : 'Run now'}
+          action="run"
+          query={{ name, extra: String(!isResumable) }}
+          warning={
+            isResumable
+              ? undefined
+              : "There's no unfinished run to resume. Running now starts an extra run from the beginning."
+          }
+          start={start}
+        />
+      )}
       <button type="button" onClick={() => void start(toggle)}>
         {isPaused ? 'Unpause' : 'Pause'}
       </button>
+      {hasGivenUp && <span>{RUN_GAVE_UP}</span>}
       <output>{outcome}</output>
     </section>
   );

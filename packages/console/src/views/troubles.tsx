@@ -65,12 +65,13 @@ function LinkedFinding({
   return <a href={linkTo(page, page === 'rejections' ? '' : name)}>{text}</a>;
 }
 
-function JobFinding({ text, error, remedies = [] }: Finding): JSX.Element {
+function JobFinding({ text, error, note, remedies = [] }: Finding): JSX.Element {
   return (
     <>
       <p>{text}</p>
       {/* An effect only reports its error's name here, and the generic one says nothing. */}
       {error && error !== 'Error' && <code>{error}</code>}
+      {note && <p class="note">{note}</p>}
       <div class="tools">
         {remedies.map((remedy) => (
           <RemedyControl key={remedy.action} remedy={remedy} />

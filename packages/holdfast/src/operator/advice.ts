@@ -41,25 +41,48 @@ export function findEffectKind({
 }
 
 export function adviseOnEffect(effect: EffectReport): string | undefined {
-  const { state, idempotencyKey, holder, needsIntervention, mayStillCall, retryableUntilMs } =
-    effect;
+  const { state, idempotencyKey, holder, needsIntervention, mayStillCall } = effect;
   if (state === 'abandoned')
     return 'The call may have gone through, but nothing was stored. To continue, reopen the effect.';
   if (state !== 'in-doubt') return needsIntervention ? ADVICE[findEffectKind(effect)] : undefined;
   const sentences = [
-    !needsIntervention && 'Its job is still active and may resolve this automatically.',
-    retryableUntilMs &&
-      `Until ${new Date(retryableUntilMs).toJSON()}, the provider deduplicates this call, so you can simply retry the job or resend the request.`,
-    `To find out, ask the provider or look in its dashboard. Search for the idempotency key ${idempotencyKey}, and also by payload and time, in case the key was never sent.`,
+    adviseOnRetrying(effect),
+    `To find out what happened, ask the provider or look in its dashboard. Search for the idempotency key ${idempotencyKey}, and also by payload and time, in case the key was never sent.`,
     mayStillCall &&
       `The process ${holder} may only be paused, so it could still make the call. Before you allow another one, make sure that process has exited, and then check with the provider.`,
   ];
   return sentences.filter(Boolean).join(' ');
 }
 
+function adviseOnRetrying({ needsIntervention, retryableUntilMs }: EffectReport): string | false {
+  if (retryableUntilMs === undefined)
+    return !needsIntervention && 'Its job is still active and may resolve this automatically.';
+  const window = describeWindow(retryableUntilMs);
+  return needsIntervention
+    ? `${window}, so you can simply retry the job or resend the request.`
+    : `${window}, so its job can safely keep retrying, and you don't have to decide yet.`;
+}
+
+/** Starts a sentence about an effect whose `idempotentFor` window is open. */
+export function describeWindow(untilMs: number, calls = 'this call'): string {
+  const time = new Date(untilMs)
+    .toJSON()
+    .replace('T', ' ')
+    .replace(/:[^:]+$/, ' UTC');
+  return `Until ${time}, the provider deduplicates ${calls}`;
+}
+
 export function adviseOnJob(job: JobReport): string | undefined {
+  if (job.failureHandler === 'pending') return HANDLER_PENDING;
+  if (job.state === 'cancelled' && isPayloadErased(job)) return CANNOT_RETRY;
   const advice = adviseOnState(job);
   return mayRunOutOfOrder(job) ? `${advice} ${OUT_OF_ORDER}` : advice;
+}
+
+/** Warns that the application may still be waiting to hear that this job failed. */
+export function warnAboutHandler({ failureHandler }: JobReport): string | undefined {
+  if (failureHandler !== 'failed') return undefined;
+  return "This job's onFailure handler never committed, and it won't run again for this failure. Unless you retry the job, make the handler's changes yourself.";
 }
 
 function adviseOnState(job: JobReport): string | undefined {
@@ -71,13 +94,30 @@ function adviseOnState(job: JobReport): string | undefined {
   if (state === 'cancelled')
     return effect === undefined
       ? "To undo the cancellation, retry the job before its retention runs out. It's then due immediately, even if it was delayed."
-      : `The effect "${effect}" was abandoned. To continue, reopen it${job.orderingKey === undefined ? '' : " if it isn't open, and then retry this job"}.`;
+      : `The effect "${effect}" was abandoned. To continue, reopen it${(job.orderingKey ?? job.uniqueKey) === undefined ? '' : " if it isn't open, and then retry this job"}.`;
   if (state === 'failed' && isAtMostOnce)
     return "This job uses atMostOnce. Find out what it already did, and only retry it if that's safe to do twice. Otherwise, cancel it.";
   if (state === 'failed') return ADVICE['failed-job'];
   if (isWaitingForKey(job))
     return "This job runs after the earlier jobs with the same ordering key. Retrying it won't move it ahead.";
   return isStalled ? ADVICE['stalled-job'] : undefined;
+}
+
+const HANDLER_PENDING =
+  "This job has given up, and it's marked as failed once its onFailure handler commits. You can't retry it until then. If that takes long, check the handler's error, and make sure that a worker is running.";
+export const CANNOT_RETRY =
+  "Cancelling this job erased its payload, so it can't be retried. To run it after all, enqueue it again.";
+export const ERASES_PAYLOAD =
+  "This job's type has keepPayload: false, so cancelling the job erases its payload, and you won't be able to retry it.";
+export const ERASES_PAYLOADS =
+  "Cancelling these jobs erases the payloads of the ones whose type has keepPayload: false, and you won't be able to retry those.";
+
+/** A job that was cancelled because its effect was abandoned keeps its payload, since the effect can be reopened. */
+export function isPayloadErased({ keepsPayload, state, effect }: JobReport): boolean {
+  if (keepsPayload) return false;
+  return state === 'cancelled'
+    ? effect === undefined
+    : state === 'completed' || state === 'skipped';
 }
 
 export const OUT_OF_ORDER =
@@ -100,8 +140,28 @@ export function describeWaiting(count: number): string {
   return count < WAITING_FOR_KEY_MAX ? countNoun(count, 'job') : `${count} or more jobs`;
 }
 
-export function describeState({ state, isStalled }: JobReport): JobState | 'stalled' {
+/** A job whose `onFailure` handler is pending still counts as waiting or running, but its own handler won't run again. */
+export type ShownState = JobState | 'stalled' | 'gave-up';
+
+export function describeState({ state, isStalled, failureHandler }: JobReport): ShownState {
+  if (failureHandler === 'pending') return 'gave-up';
   return isStalled ? 'stalled' : state;
+}
+
+/** Such as `onFailure failed: Error: no such table`. It's undefined unless the handler is pending or has failed. */
+export function describeHandler({
+  failureHandler,
+  failureHandlerError,
+}: JobReport): string | undefined {
+  if (failureHandler === undefined || failureHandler === 'completed') return undefined;
+  const error = failureHandlerError === undefined ? '' : `: ${failureHandlerError}`;
+  if (failureHandler === 'failed') return `onFailure failed${error}`;
+  return error ? `onFailure is being retried${error}` : 'onFailure is pending';
+}
+
+/** A handler doesn't have to report 100% before it returns, so a completed job's last percentage would only mislead. */
+export function findProgress({ state, progress }: JobReport): number | undefined {
+  return state === 'completed' ? undefined : progress;
 }
 
 /**

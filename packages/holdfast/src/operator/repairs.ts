@@ -5,7 +5,6 @@
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
 import type {
-  BulkRetryOptions,
   BulkRetryResult,
   DatabaseWaitOptions,
   EffectDetails,
@@ -14,17 +13,21 @@ import type {
   JobFilter,
   JobId,
   JobReport,
-  RetryOptions,
 } from '../model/jobs.ts';
 import {
   adviseOnJob,
+  CANNOT_RETRY,
   countNoun,
   DECISIONS,
   type Decision,
   describeVersion,
+  ERASES_PAYLOAD,
+  ERASES_PAYLOADS,
+  isPayloadErased,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from './advice.ts';
+import { readAll } from './pages.ts';
 
 export interface Outcome {
   readonly text: string;
@@ -32,10 +35,29 @@ export interface Outcome {
   readonly count?: number;
   /** How many jobs a bulk retry skipped. */
   readonly skipped?: BulkRetryResult['skipped'];
+  /** True if a cancellation erased a payload, so that a retry can't undo it. */
+  readonly isPermanent?: boolean;
 }
 
 export type JobRepair = 'retry' | 'restart' | 'cancel';
 
+/** The risks that an operator has accepted. A repair with any other risk throws `conflict` and changes nothing. */
+export interface Confirmations {
+  /** A job may run after newer jobs with its ordering key. */
+  readonly includeOrdered?: boolean | undefined;
+  /** Cancelling may erase a payload, which can't be undone. */
+  readonly erasePayload?: boolean | undefined;
+}
+
+interface RepairOptions extends JobId, Confirmations, DatabaseWaitOptions {
+  /** A retry may run an `atMostOnce` job again, and a cancellation may skip a pending `onFailure` handler. */
+  readonly force?: boolean | undefined;
+  /** The `describeVersion` of the job that the operator saw. A retry or restart only applies to that version. */
+  readonly seen?: string | undefined;
+}
+
+const HANDLER_PENDING = "The job has given up, and its onFailure handler hasn't committed yet.";
+const CONFIRM_ERASING = 'To go ahead, confirm with `erasePayload`.';
 const RESUMES =
   "If a job was in doubt because of this effect, it resumes automatically. Otherwise, the effect continues the next time it's called.";
 const DECIDED: Readonly<Record<Decision, string>> = {
@@ -44,7 +66,7 @@ const DECIDED: Readonly<Record<Decision, string>> = {
   abandon:
     'The effect is abandoned, and any job that was waiting for it is cancelled. To undo that, reopen the effect.',
   reopen:
-    'The effect is open again. If it has no response, it needs another decision. If its job has an ordering key, that job stays cancelled until you retry it.',
+    'The effect is open again. If it has no response, it needs another decision. If its job has an ordering key or a unique key, that job stays cancelled until you retry it.',
   acknowledge: 'The late response is acknowledged, and it stays on record with the effect.',
 };
 
@@ -78,40 +100,22 @@ export async function requireEffect(
 }
 
 /**
- * If you pass `seen`, which is the `describeVersion` of the job that the operator saw, a retry or
- * restart only applies to that version. If it could run the job out of order, it throws `conflict`
- * unless you pass `includeOrdered`.
+ * Unlike the methods of `Jobs`, this doesn't wait for a pending `onFailure` handler. The job frees its keys when that handler
+ * commits, so the operator's confirmations would be about a different situation.
  */
 export async function repairJob(
   database: JobOperations,
   repair: JobRepair,
-  {
-    name,
-    id,
-    force,
-    seen,
-    includeOrdered,
-    ...limits
-  }: JobId & RetryOptions & BulkRetryOptions & { readonly seen?: string | undefined },
+  options: RepairOptions,
 ): Promise<Outcome> {
-  if (repair === 'cancel') {
-    const job = await database.jobs.get(name, id, limits);
-    await database.jobs.cancel(name, id, limits);
-    const text =
-      'The job is cancelled. Anything it already committed or called stays in place. To undo the cancellation, retry the job before its retention runs out.';
-    return { text: text + (job ? describeCancelCaveat(job) : '') };
-  }
+  const { name, id, force, seen, includeOrdered, erasePayload, ...limits } = options;
   const before = await requireJob(database, { name, id }, limits);
-  if (seen !== undefined && seen !== describeVersion(before))
-    throw new HoldfastError(
-      'conflict',
-      'The job changed after this page loaded it, so nothing was done. Check its current state, and try again.',
-    );
-  if (mayRunOutOfOrder(before) && !includeOrdered)
-    throw new HoldfastError(
-      'conflict',
-      `Nothing was changed. ${OUT_OF_ORDER} If that's safe, confirm with \`includeOrdered\`.`,
-    );
+  if (repair === 'cancel') {
+    ensureMayCancel(before, options);
+    await database.jobs.cancel(name, id, { ...limits, force });
+    return describeCancellation(before);
+  }
+  ensureMayRetry(before, options);
   await database.jobs[repair](name, id, { ...limits, force });
   if (repair === 'retry' && before.state === 'running')
     return { text: 'The job is already running. If it hangs, restart it.' };
@@ -124,37 +128,87 @@ export async function repairJob(
   return { text: 'The job is due. A worker will resume it from its checkpoint.' };
 }
 
-/** What a retry can't undo about a cancellation. */
-function describeCancelCaveat({ state, orderingKey }: JobReport): string {
+function ensureMayRetry(job: JobReport, { seen, includeOrdered }: RepairOptions): void {
+  if (seen !== undefined && seen !== describeVersion(job))
+    throw new HoldfastError(
+      'conflict',
+      'The job changed after this page loaded it, so nothing was done. Check its current state, and try again.',
+    );
+  if (job.failureHandler === 'pending')
+    throw unchanged(`${HANDLER_PENDING} Retry the job once it's marked as failed.`);
+  if (job.state === 'cancelled' && isPayloadErased(job)) throw unchanged(CANNOT_RETRY);
+  if (mayRunOutOfOrder(job) && !includeOrdered)
+    throw unchanged(`${OUT_OF_ORDER} If that's safe, confirm with \`includeOrdered\`.`);
+}
+
+function ensureMayCancel(job: JobReport, { force, erasePayload }: RepairOptions): void {
+  if (job.failureHandler === 'pending' && !force)
+    throw unchanged(`${HANDLER_PENDING} To skip that handler, confirm with \`force\`.`);
+  if (!job.keepsPayload && !isPayloadErased(job) && !erasePayload)
+    throw unchanged(`${ERASES_PAYLOAD} ${CONFIRM_ERASING}`);
+}
+
+function unchanged(why: string): HoldfastError {
+  return new HoldfastError('conflict', `Nothing was changed. ${why}`);
+}
+
+function describeCancellation(job: JobReport): Outcome {
+  const sentences = [
+    'The job is cancelled. Anything it already committed or called stays in place.',
+    job.failureHandler === 'pending' && "Its onFailure handler won't run again.",
+    job.keepsPayload ? describeUndo(job) : CANNOT_RETRY,
+  ];
+  return { text: sentences.filter(Boolean).join(' '), isPermanent: !job.keepsPayload };
+}
+
+/** Says how to undo a cancellation, and what a retry can't restore. */
+function describeUndo({ state, orderingKey, uniqueKey }: JobReport): string {
   return [
+    'To undo the cancellation, retry the job before its retention runs out.',
     state === 'delayed' ? ' A retry makes it due immediately, not at its original time.' : '',
     orderingKey ? ' Later jobs with its ordering key may run before a retry does.' : '',
+    uniqueKey ? " You can't retry it while another job has its unique key." : '',
   ].join('');
 }
 
 export async function repairFailed(
-  { jobs }: JobOperations,
+  database: JobOperations,
   repair: 'retry' | 'cancel',
-  { includeOrdered, ...options }: JobFilter & BulkRetryOptions,
+  { includeOrdered, erasePayload, ...options }: JobFilter & Confirmations & DatabaseWaitOptions,
 ): Promise<Outcome> {
-  if (repair === 'cancel') {
-    const count = await jobs.cancelFailed(options);
-    return {
-      count,
-      text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each before its retention runs out.`,
-    };
-  }
-  return describeBulkRetry(await jobs.retryFailed({ ...options, includeOrdered }));
+  const { jobs } = database;
+  if (repair === 'retry')
+    return describeBulkRetry(await jobs.retryFailed({ ...options, includeOrdered }));
+  const isPermanent = await hasPayloadToErase(database, options);
+  if (isPermanent && !erasePayload) throw unchanged(`${ERASES_PAYLOADS} ${CONFIRM_ERASING}`);
+  const count = await jobs.cancelFailed(options);
+  const undo = isPermanent
+    ? "The ones whose type has keepPayload: false can't be retried, because their payloads are erased."
+    : 'To undo that, list the cancelled jobs and retry each before its retention runs out.';
+  return { count, isPermanent, text: `Cancelled ${countNoun(count, 'failed job')}. ${undo}` };
+}
+
+async function hasPayloadToErase(
+  { jobs }: JobOperations,
+  options: JobFilter & DatabaseWaitOptions,
+): Promise<boolean> {
+  // `cancelFailed` rejects a call without a filter, so there's no need to read every failed job first.
+  if ((options.name ?? options.parent) === undefined) return false;
+  for await (const job of readAll((page) => jobs.list({ ...options, ...page, state: 'failed' })))
+    if (!job.keepsPayload) return true;
+  return false;
 }
 
 export function describeBulkRetry({ retried, skipped }: BulkRetryResult): Outcome {
-  const { orderingKey, atMostOnce } = skipped;
+  const { orderingKey, atMostOnce, uniqueKey } = skipped;
   const sentences = [
     `Retrying ${countNoun(retried, 'failed or in-doubt job')}.`,
     atMostOnce > 0 &&
       `Skipped ${countNoun(atMostOnce, 'job')} with atMostOnce, which you can only retry one at a time.`,
     orderingKey > 0 &&
       `Skipped ${countNoun(orderingKey, 'job')} with an ordering key, because newer jobs with the same key may already have run.`,
+    uniqueKey > 0 &&
+      `Skipped ${countNoun(uniqueKey, 'job')} with a unique key, because another unfinished job has the same key.`,
   ];
   return { count: retried, skipped, text: sentences.filter(Boolean).join(' ') };
 }

@@ -5,7 +5,16 @@ import {
   type JobCounts,
   type ScheduledRunReport,
 } from '../model/jobs.ts';
-import { describeCause, describeCounts, describeState } from './advice.ts';
+import {
+  describeCause,
+  describeCounts,
+  describeHandler,
+  describeState,
+  type ShownState,
+} from './advice.ts';
+
+export const RUN_GAVE_UP =
+  "The last run has given up, and its onFailure handler hasn't committed yet. You can resume the run once it's marked as failed.";
 
 export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron' | 'timeZone'> {
   readonly state: 'waiting' | 'running' | 'paused' | 'late';
@@ -19,12 +28,14 @@ export interface ScheduleRow extends Pick<DatabaseScheduleReport, 'name' | 'cron
    * run.
    */
   readonly isResumable: boolean;
+  /** Whether the last run is waiting for its `onFailure` handler. The schedule can't be triggered until that's done. */
+  readonly hasGivenUp: boolean;
 }
 
 export interface RunRow {
   /** The scheduled time as an ISO string. */
   readonly id: string;
-  readonly state: ScheduledRunReport['state'] | 'stalled';
+  readonly state: ShownState;
   readonly tookMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly notes: string;
@@ -40,20 +51,25 @@ export function fromDatabaseSchedule({
   ...schedule
 }: DatabaseScheduleReport): ScheduleRow {
   const activity = last?.state === 'running' ? 'running' : 'waiting';
+  const hasGivenUp = last?.failureHandler === 'pending';
   const earlier = describeCounts(earlierItems);
   return {
     ...schedule,
     state: isPaused ? 'paused' : isLate ? 'late' : activity,
     latest: joinNotes(
       last && describeState(last),
+      last && describeHandler(last),
       last && describeSnooze(last),
       last && describeItems(last),
       earlier && `jobs from earlier runs: ${earlier}`,
     ),
     isResumable: last !== undefined && isResumable(last),
-    hasFailures: (['failed', 'in-doubt'] as const).some(
-      (state) => last?.state === state || last?.items[state] || earlierItems[state],
-    ),
+    hasGivenUp,
+    hasFailures:
+      hasGivenUp ||
+      (['failed', 'in-doubt'] as const).some(
+        (state) => last?.state === state || last?.items[state] || earlierItems[state],
+      ),
   };
 }
 
@@ -63,20 +79,26 @@ export function fromDatabaseRun(run: ScheduledRunReport): RunRow {
   return {
     id,
     state: describeState(run),
-    tookMs: hasEnded ? updatedAtMs - startedAtMs : undefined,
+    // After `onFailure` has run, these times are that handler's.
+    tookMs: hasEnded && !run.failureHandler ? updatedAtMs - startedAtMs : undefined,
     holder,
     notes: joinNotes(
       describeSnooze(run),
       describeItems(run),
       attempts > 1 && `${attempts} attempts`,
       describeCause(run),
+      describeHandler(run),
     ),
     items,
   };
 }
 
-function describeSnooze({ state, dueAtMs }: ScheduledRunReport): string | false {
-  return state === 'delayed' && `snoozed until ${new Date(dueAtMs!).toJSON()}`;
+function describeSnooze(run: ScheduledRunReport): string | false {
+  return (
+    describeState(run) !== 'gave-up' &&
+    run.state === 'delayed' &&
+    `snoozed until ${new Date(run.dueAtMs!).toJSON()}`
+  );
 }
 
 function describeItems({ items }: ScheduledRunReport): string {

@@ -7,12 +7,13 @@ import { type Transaction, transact } from '../client/primitives/transact.ts';
 import { scheduleKey } from '../client/schedule/record.ts';
 import { errorMessage, HoldfastError } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
-import type { DatabaseWaitOptions, TriggerOptions } from '../model/jobs.ts';
+import type { DatabaseScheduleReport, DatabaseWaitOptions, TriggerOptions } from '../model/jobs.ts';
 import { type LockSchedule, parseSchedules, withState } from './lock-schedules.ts';
 import { describeBulkRetry, type Outcome } from './repairs.ts';
 import {
   fromDatabaseRun,
   fromDatabaseSchedule,
+  RUN_GAVE_UP,
   type RunRow,
   type ScheduleRow,
 } from './schedule-rows.ts';
@@ -105,24 +106,27 @@ export async function removeLockSchedule(stores: Stores, name: string): Promise<
 
 /** Finds a schedule in the database. Throws `not-found` if it doesn't exist. */
 export async function findSchedule(stores: Stores, name: string): Promise<ScheduleControl> {
-  const database = await readWithin(stores, WAIT_MS, async (limits) => {
-    const found = await stores.findDatabase();
-    return (await found?.schedules.list(limits))?.some((one) => one.name === name)
-      ? found
-      : undefined;
+  const control = await readWithin(stores, WAIT_MS, async (limits) => {
+    const database = await stores.findDatabase();
+    const schedule = (await database?.schedules.list(limits))?.find((one) => one.name === name);
+    return schedule && toControl(database!, schedule);
   });
-  if (database) return toControl(database, name);
+  if (control) return control;
   throw new HoldfastError(
     'not-found',
     `There's no schedule "${name}" in a database. Schedules from locks.schedule and holdfast cron only record their last run, which holdfast cron ls shows. If you defined it with holdfast.schedule, check the database URL and \`namespace\`.`,
   );
 }
 
-function toControl({ schedules }: JobOperations, name: string): ScheduleControl {
+function toControl(
+  { schedules }: JobOperations,
+  { name, last }: DatabaseScheduleReport,
+): ScheduleControl {
   return {
     history: async (limit) =>
       (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseRun),
     async run(options) {
+      if (last?.failureHandler === 'pending') throw new HoldfastError('conflict', RUN_GAVE_UP);
       const { id, isExtra, ...counts } = await schedules.trigger(name, { ...LIMITS, ...options });
       if (isExtra) return { id, isExtra, text: `The extra run ${id} is due now.` };
       const retry = describeBulkRetry(counts);

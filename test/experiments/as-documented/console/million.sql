@@ -35,14 +35,14 @@ with kinds (name, prefix, state, total, typical_ms, error) as (values
     case when name = 'sync-account' then 'account/' || case when state = 'running' then n when n % 2 = 0 then 7 else n % 20000 end end as ordering_key
   from kinds, generate_series(1, total) as n, lateral (select 86400.0 * (total - n + random()) / total as age) as spread
 )
-insert into holdfast_guard.jobs (key, namespace, name, id, state, due_at, started_at, updated_at, expires_at, payload, error, error_detail,
+insert into holdfast_guard.jobs (key, namespace, name, id, state, enqueued_at, due_at, started_at, updated_at, expires_at, payload, error, error_detail,
   attempts, failures, crashes, commits, worker, holder, at_most_once, retention_ms, ordering_key, ordering_hash, has_key, ticket, position,
   coalesced_into, parent, parent_name, parent_id)
-select pg_temp.to_key('', name, id), '', name, id, state, due_at,
+select pg_temp.to_key('', name, id), '', name, id, state, least(due_at, date_trunc('milliseconds', now())), due_at,
   case when has_run then due_at + interval '12 ms' end,
   least(date_trunc('milliseconds', now()), due_at + interval '12 ms' + coalesce(took, '0')),
   case when state in ('completed', 'cancelled', 'skipped') then due_at + interval '7 days' end,
-  case when state <> 'completed' then json_build_object('customerId', n, 'locale', 'en-US')::text end, error, error,
+  json_build_object('customerId', n, 'locale', 'en-US')::text, error, error,
   case when state = 'failed' then 4 when has_run then 1 + (n % 23 = 0)::int else 0 end, case when state = 'failed' then 4 else 0 end, 0, 0,
   case when has_run then pg_temp.to_key('worker', (1 + n % 3)::text) end, case when has_run then 'worker-' || 1 + n % 3 end,
   case when has_run then false end, 604800000,

@@ -1,8 +1,13 @@
 /** The buttons that retry or cancel one job, or all the failed jobs in a list. */
+import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
+import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
 import type { JobReport } from '../../../../holdfast/src/model/jobs.ts';
 import {
   describeVersion,
+  ERASES_PAYLOAD,
+  ERASES_PAYLOADS,
+  isPayloadErased,
   isWaitingForKey,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
@@ -13,6 +18,10 @@ import type { Query } from '../../route.ts';
 
 const RUNS_TWICE =
   'This job uses atMostOnce and has already started, so its side effects may happen twice.';
+const SKIPS_HANDLER =
+  "The job's onFailure handler won't run again, so your application may never learn that the job failed.";
+
+type Start = ReturnType<typeof useAction>[1];
 
 /** The outcome stays visible after the last failed job is gone, and the buttons with it. */
 export function RepairAll(props: {
@@ -32,29 +41,59 @@ export function RepairAll(props: {
           query={filter}
           start={start}
         />
-        <ActionButton
-          label="Cancel all failed"
-          action="cancel-failed"
-          query={filter}
-          start={start}
-          warning="These jobs won't finish. To undo this, you'd have to retry them one at a time."
-        />
+        <CancelAll filter={filter} start={start} />
         <output>{outcome}</output>
       </div>
     </IfAllowed>
   );
 }
 
+/** The page doesn't know whether any of the jobs would lose their payloads. If so, the handler rejects the action, and we ask again. */
+function CancelAll({
+  filter,
+  start,
+}: {
+  readonly filter: Query;
+  readonly start: Start;
+}): JSX.Element {
+  const erasesPayloads = useSignal(false);
+  const askAgain = (error: unknown): string => {
+    if (!HoldfastError.is(error, 'conflict')) throw error;
+    erasesPayloads.value = true;
+    return 'Nothing was cancelled, because that would permanently erase payloads.';
+  };
+  const props = { action: 'cancel-failed', start } as const;
+  if (erasesPayloads.value)
+    return (
+      <ActionButton
+        {...props}
+        label="Cancel all failed and erase their payloads"
+        query={{ ...filter, erasePayload: 'true' }}
+        warning={ERASES_PAYLOADS}
+      />
+    );
+  return (
+    <ActionButton
+      {...props}
+      label="Cancel all failed"
+      query={filter}
+      start={(work) => start(() => work().catch(askAgain))}
+      warning="These jobs won't finish. To undo this, you'd have to retry them one at a time."
+    />
+  );
+}
+
 export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
   const { name, id, state, attempts } = job;
   const [outcome, start] = useAction();
-  const isOpen = state !== 'completed' && state !== 'skipped';
+  const isOpen = state !== 'completed' && state !== 'skipped' && !isPayloadErased(job);
+  const hasGivenUp = job.failureHandler === 'pending';
   // Retrying a job that's already due would only send it to the back of the queue.
   const isInLine = isWaitingForKey(job) || (state === 'waiting' && job.dueAtMs! <= now.value);
   const repeats = job.isAtMostOnce && attempts > 0 && state !== 'waiting' && state !== 'delayed';
   return (
     <div class="tools">
-      {isOpen && !isInLine && (
+      {isOpen && !isInLine && !hasGivenUp && (
         <ActionButton
           // A confirmation for one attempt must not stay open for the next one.
           key={describeVersion(job)}
@@ -73,10 +112,11 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
       )}
       {isOpen && state !== 'cancelled' && (
         <ActionButton
-          key={`cancel ${state}`}
-          label="Cancel the job"
+          // A pending handler keeps moving the job between waiting and running, which shouldn't close the confirmation.
+          key={`cancel ${hasGivenUp ? 'gave-up' : state}`}
+          label={hasGivenUp ? 'Cancel and skip onFailure' : 'Cancel the job'}
           action="cancel-job"
-          query={{ name, id }}
+          query={{ name, id, force: String(hasGivenUp), erasePayload: String(!job.keepsPayload) }}
           warning={warnBeforeCancel(job)}
           start={start}
         />
@@ -101,16 +141,25 @@ function warnBeforeRetry(job: JobReport): string | undefined {
 }
 
 /** A cancellation only needs a confirmation if a retry can't fully undo it. */
-function warnBeforeCancel({ state, orderingKey, holdsKey }: JobReport): string | undefined {
+function warnBeforeCancel(job: JobReport): string {
+  const { state, uniqueKey, keepsPayload, failureHandler } = job;
+  const hasGivenUp = failureHandler === 'pending';
+  const sentences = [
+    hasGivenUp && SKIPS_HANDLER,
+    !keepsPayload && ERASES_PAYLOAD,
+    warnAboutOvertaking(job),
+    uniqueKey && state !== 'failed' && 'Another job can then be enqueued with the same unique key.',
+    state === 'delayed' &&
+      keepsPayload &&
+      !hasGivenUp &&
+      "If you retry the job later, it's due immediately, not at its original time.",
+  ];
+  return sentences.filter(Boolean).join(' ');
+}
+
+function warnAboutOvertaking({ state, orderingKey, holdsKey }: JobReport): string | undefined {
   if (state === 'in-doubt' && holdsKey)
     return "Later jobs with this ordering key will run, even though this job's effect is still in doubt.";
-  const overtaking =
-    orderingKey && state !== 'failed'
-      ? 'Later jobs with this ordering key will run without waiting for this one. '
-      : '';
-  const delay =
-    state === 'delayed'
-      ? "If you retry the job later, it's due immediately, not at its original time."
-      : '';
-  return (overtaking + delay).trim() || undefined;
+  if (orderingKey === undefined || state === 'failed') return undefined;
+  return 'Later jobs with this ordering key will run without waiting for this one.';
 }

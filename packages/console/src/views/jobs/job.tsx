@@ -2,11 +2,13 @@
 import type { JSX } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
-import type { JobDetails, JobId } from '../../../../holdfast/src/model/jobs.ts';
+import type { JobId } from '../../../../holdfast/src/model/jobs.ts';
 import {
   adviseOnJob,
   describeState,
   describeWaiting,
+  isPayloadErased,
+  warnAboutHandler,
 } from '../../../../holdfast/src/operator/advice.ts';
 import { IfAllowed } from '../../actions.tsx';
 import { actionCount, read } from '../../api.ts';
@@ -14,17 +16,23 @@ import { linkTo, linkToItems, linkToOrderingKey } from '../../navigation.ts';
 import { type Column, Moment, State } from '../../parts.tsx';
 import { FAST_POLL_MS, usePolling } from '../../polling.ts';
 import { DetailHeading } from '../headings.tsx';
-import { Facts, HiddenData, jsonCell, ReadError } from '../records.tsx';
+import { Facts, ReadError } from '../records.tsx';
 import { needsDecision, Resolution } from '../resolution.tsx';
 import { Repair } from './actions.tsx';
+import { HiddenJobData } from './data.tsx';
+import { progressCell } from './progress.tsx';
 import { Story } from './story.tsx';
 import { formatAttempt } from './table.tsx';
 
 const FACTS: readonly Column<JobHistory>[] = [
   { title: 'Type', cell: ({ name }) => <a href={linkTo('jobs', '', { name })}>{name}</a> },
+  { title: 'Progress', cell: progressCell },
   { title: 'Attempts', cell: ({ attempts }) => attempts },
   { title: 'Duration', cell: formatAttempt },
-  { title: 'Worker', cell: ({ holder }) => holder },
+  {
+    title: 'Worker',
+    cell: ({ recentAttempts, holder }) => recentAttempts.at(-1)?.holder ?? holder,
+  },
   {
     title: 'Ordering key',
     cell: ({ name, orderingKey, holdsKey }) =>
@@ -39,6 +47,8 @@ const FACTS: readonly Column<JobHistory>[] = [
     title: 'Waiting for the key',
     cell: ({ waitingForKey }) => (waitingForKey ? describeWaiting(waitingForKey) : undefined),
   },
+  { title: 'Unique key', cell: ({ uniqueKey }) => uniqueKey },
+  { title: 'Payload', cell: describePayload },
   {
     title: 'Child jobs',
     cell: (job) => (job.hasChildren ? <a href={linkToItems(job)}>View them</a> : undefined),
@@ -49,20 +59,11 @@ const FACTS: readonly Column<JobHistory>[] = [
       expiresAtMs === undefined ? undefined : <Moment ms={expiresAtMs} />,
   },
 ];
-const DATA: readonly Column<JobDetails>[] = [
-  { title: 'Error', cell: ({ errorDetail }) => errorDetail && <pre>{errorDetail}</pre> },
-  {
-    title: 'Payload',
-    cell: ({ state, payload }) =>
-      state === 'completed' ? (
-        <span class="faint">Deleted when the job completed</span>
-      ) : (
-        jsonCell(payload)
-      ),
-  },
-  { title: 'Checkpoint', cell: ({ checkpoint }) => jsonCell(checkpoint) },
-  { title: 'Result', cell: ({ result }) => jsonCell(result) },
-];
+
+function describePayload(job: JobHistory): string | undefined {
+  if (job.keepsPayload) return undefined;
+  return isPayloadErased(job) ? 'Erased' : 'Will be erased if the job completes or is cancelled';
+}
 
 export function JobPage({ name, id }: JobId): JSX.Element {
   const polled = usePolling(
@@ -88,12 +89,7 @@ export function JobPage({ name, id }: JobId): JSX.Element {
             <Facts row={job} columns={FACTS} />
             <IfAllowed hidesData>
               <Repair job={job} />
-              <HiddenData
-                key={`${job.state} ${job.attempts}`}
-                label={job.error ? 'payload and full error' : 'payload and result'}
-                read={() => read('job-data', { name, id })}
-                columns={DATA}
-              />
+              <HiddenJobData job={job} />
             </IfAllowed>
           </section>
         </div>
@@ -107,10 +103,15 @@ function NextStep({ job }: { readonly job: JobHistory }): JSX.Element {
   const shownIds = useRef(new Set<string>()).current;
   const undecided = job.effects.filter(needsDecision);
   for (const { id } of undecided) shownIds.add(id);
-  // If an effect stopped the job, its card already says what to do.
-  const advice = undecided.some(({ id }) => id === job.effect) ? undefined : adviseOnJob(job);
+  // If an effect stopped the job or is stalling it, its card already says what to do.
+  const isExplained = undecided.some(
+    ({ id }) => id === job.effect || (describeState(job) === 'stalled' && job.state === 'waiting'),
+  );
+  const advice = isExplained ? undefined : adviseOnJob(job);
+  const warning = warnAboutHandler(job);
   return (
     <>
+      {warning && <p class="notice alarming">{warning}</p>}
       {advice && <p class="notice">{advice}</p>}
       {job.effects
         .filter(({ id }) => shownIds.has(id))

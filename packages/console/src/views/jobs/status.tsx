@@ -1,11 +1,7 @@
-/** The last step of a job's story, which says where the job is now and why. */
+/** The last steps of a job's story, which say where the job is now and why. */
 import type { ComponentChildren } from 'preact';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
-import {
-  countNoun,
-  describeWaiting,
-  isWaitingForKey,
-} from '../../../../holdfast/src/operator/advice.ts';
+import { describeWaiting, isWaitingForKey } from '../../../../holdfast/src/operator/advice.ts';
 import { formatDateTime, now } from '../../clock.ts';
 import { linkTo, linkToJob } from '../../navigation.ts';
 import { labelState, Moment } from '../../parts.tsx';
@@ -15,17 +11,42 @@ export interface Step {
   readonly atMs?: number | undefined;
   readonly detail?: ComponentChildren;
   readonly error?: string | undefined;
-  readonly tone?: 'good' | 'warning' | 'bad' | 'pending';
+  readonly tone?: 'good' | 'warning' | 'bad' | 'pending' | undefined;
 }
 
-export function describeStatus(job: JobHistory): Step {
+export function listStatusSteps(job: JobHistory): Step[] {
+  const { failureHandler, error } = job;
+  if (failureHandler === undefined) return [describeStatus(job)];
+  const steps: Step[] = [{ title: 'Gave up', error, tone: 'bad' }, describeHandler(job)];
+  return failureHandler === 'pending'
+    ? steps
+    : [...steps, { ...describeStatus(job), error: undefined }];
+}
+
+function describeHandler(job: JobHistory): Step {
+  const { failureHandler, failureHandlerError: error, state, holder, dueAtMs = 0 } = job;
+  if (failureHandler === 'completed') return { title: 'onFailure committed', tone: 'good' };
+  if (failureHandler === 'failed') return { title: 'onFailure failed', error, tone: 'bad' };
+  const wait =
+    dueAtMs > now.value ? (
+      <>
+        Its next attempt is <Moment ms={dueAtMs} />.
+      </>
+    ) : (
+      "It's waiting for a worker."
+    );
+  const detail = state === 'running' ? `It's running on ${holder}.` : wait;
+  return { title: 'onFailure is pending', detail, error, tone: 'pending' };
+}
+
+function describeStatus(job: JobHistory): Step {
   const { name, error, effect, coalescedInto, updatedAtMs: atMs } = job;
   const effectLink = effect && <a href={linkTo('effects', effect)}>{effect}</a>;
   switch (job.state) {
     case 'completed':
       return { title: 'Completed', atMs, tone: 'good' };
     case 'failed':
-      return { title: 'Failed', atMs, detail: describeInterruptions(job), error, tone: 'bad' };
+      return { title: 'Failed', atMs, error, tone: 'bad' };
     case 'in-doubt':
       return {
         title: 'Stopped in doubt',
@@ -56,22 +77,12 @@ export function describeStatus(job: JobHistory): Step {
   }
 }
 
-/** These counters reset when the job makes progress or is resumed, so they're lower bounds. */
-export function describeInterruptions({ failures, crashes }: JobHistory): string | undefined {
-  const sentences = [
-    failures > 0 && `At least ${countNoun(failures, 'attempt')} threw an error.`,
-    crashes > 0 &&
-      `At least ${countNoun(crashes, 'attempt')} stopped because a worker crashed, froze, or lost its connection.`,
-  ];
-  return sentences.filter(Boolean).join(' ') || undefined;
-}
-
 function describeRunning({ isStalled, updatedAtMs }: JobHistory): Step {
   return {
     title: isStalled ? 'Running, but stalled' : 'Running',
     detail: (
       <>
-        Last progress <Moment ms={updatedAtMs} />.
+        It started or last committed <Moment ms={updatedAtMs} />.
       </>
     ),
     tone: isStalled ? 'bad' : 'pending',
@@ -86,7 +97,7 @@ function describeWait(job: JobHistory): Step {
     title: state === 'delayed' ? (attempts > 0 ? 'Snoozed' : 'Delayed') : waiting,
     detail: (
       <>
-        Due <Moment ms={dueAtMs} /> ({formatDateTime(dueAtMs)}). {describeInterruptions(job)}
+        Due <Moment ms={dueAtMs} /> ({formatDateTime(dueAtMs)}).
       </>
     ),
     tone: 'pending',

@@ -1,6 +1,6 @@
 /**
- * Tells a job's story from what its row records. The row only has times for the latest attempt, and none for when the job was
- * enqueued, so some steps don't have a time.
+ * Tells a job's story from what its row records: when it was enqueued, its last attempts, and its effects. Commits aren't recorded
+ * individually, so that step doesn't have a time.
  */
 import type { ComponentChildren, JSX } from 'preact';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
@@ -9,16 +9,34 @@ import { countNoun } from '../../../../holdfast/src/operator/advice.ts';
 import { formatDateTime, formatElapsed } from '../../clock.ts';
 import { linkTo, linkToJob } from '../../navigation.ts';
 import { State } from '../../parts.tsx';
-import { describeInterruptions, describeStatus, type Step } from './status.tsx';
+import { listStatusSteps, type Step } from './status.tsx';
 
 type TimedStep = Step & { readonly sortMs: number };
+type Attempt = JobHistory['recentAttempts'][number];
+
+/** The last step of the story says that a job is running or has completed, so those attempts only say when they started. */
+const OUTCOMES: Readonly<Record<Attempt['outcome'], readonly [text: string, tone?: Step['tone']]>> =
+  {
+    running: ['started'],
+    completed: ['started'],
+    error: ['threw an error', 'warning'],
+    timeout: ['timed out', 'warning'],
+    crash: ['crashed', 'warning'],
+    conflict: ['conflicted with another transaction', 'warning'],
+    snoozed: ['snoozed'],
+    'handed-over': ['was handed over'],
+    cancelled: ['was cancelled'],
+    restarted: ['was restarted'],
+  };
+/** A job that's due right away doesn't need a separate step for becoming due. */
+const DELAY_MS_MIN = 1_000;
 
 export function Story({ job }: { readonly job: JobHistory }): JSX.Element {
   const steps = [
     describeOrigin(job),
     ...describeEarlierAttempts(job),
     ...listEvents(job).sort((a, b) => a.sortMs - b.sortMs),
-    describeStatus(job),
+    ...listStatusSteps(job),
   ];
   return (
     <section class="card">
@@ -37,7 +55,7 @@ export function Story({ job }: { readonly job: JobHistory }): JSX.Element {
   );
 }
 
-function describeOrigin({ parent, scheduledAtMs, name }: JobHistory): Step {
+function describeOrigin({ parent, scheduledAtMs, enqueuedAtMs, name }: JobHistory): Step {
   if (scheduledAtMs !== undefined)
     return {
       title: 'Scheduled',
@@ -53,53 +71,67 @@ function describeOrigin({ parent, scheduledAtMs, name }: JobHistory): Step {
       By <a href={linkToJob(parent)}>{parent.id}</a> ({parent.name}).
     </>
   );
-  return { title: 'Enqueued', detail };
+  return { title: 'Enqueued', atMs: enqueuedAtMs, detail };
 }
 
-function describeEarlierAttempts(job: JobHistory): Step[] {
-  const { attempts, state, error } = job;
-  if (attempts < 2) return [];
-  const title = `${countNoun(attempts - 1, 'earlier attempt')} didn't finish`;
-  // In any other state, the counters and the error may be about the latest attempt, so the last step reports them.
-  if (state !== 'running' && state !== 'completed') return [{ title, tone: 'warning' }];
-  const detail =
-    describeInterruptions(job) ??
-    "An attempt stops if it throws, snoozes, or loses its worker. The reason isn't kept once the job makes progress.";
-  const takeover = job.crashes > 0 ? ' The job was then taken over.' : '';
-  return [{ title, detail: detail + takeover, error, tone: 'warning' }];
+function describeEarlierAttempts({ attempts, recentAttempts }: JobHistory): Step[] {
+  const count = attempts - recentAttempts.length;
+  if (count <= 0) return [];
+  return [{ title: countNoun(count, 'earlier attempt'), detail: 'Only the last ten are kept.' }];
 }
 
 function listEvents(job: JobHistory): TimedStep[] {
-  const { lastDueAtMs, resumedAtMs, startedAtMs, attempts } = job;
+  const { resumedAtMs, recentAttempts } = job;
   const timed = (atMs: number | undefined, step: Step): TimedStep[] =>
     atMs === undefined ? [] : [{ ...step, atMs, sortMs: atMs }];
-  // A pending job's due time is part of its status, and a cancelled job may never have reached its due time.
-  const hasBecomeDue =
-    job.dueAtMs === undefined && lastDueAtMs !== resumedAtMs && lastDueAtMs! <= job.updatedAtMs;
-  const effects = job.effects.flatMap((one) => timed(one.firstCalledAtMs, describeEffect(one)));
+  const lastStartMs = recentAttempts.at(-1)?.startedAtMs ?? job.startedAtMs ?? 0;
   return [
     ...timed(resumedAtMs, {
       title: 'Run requested',
       detail: 'By an operator, or because its effect was resolved.',
     }),
-    ...timed(hasBecomeDue ? lastDueAtMs : undefined, { title: 'Ready to run' }),
-    ...timed(attempts > 0 ? startedAtMs : undefined, describeStart(job)),
-    ...describeProgress(job).map((step) => ({ ...step, sortMs: startedAtMs ?? 0 })),
-    ...effects,
+    ...timed(findDelayEnd(job), { title: 'Ready to run' }),
+    ...recentAttempts.flatMap((one) => timed(one.startedAtMs, describeAttempt(one, job))),
+    ...describeCommits(job).map((step) => ({ ...step, sortMs: lastStartMs })),
+    ...job.effects.flatMap((one) => timed(one.firstCalledAtMs, describeEffect(one))),
   ];
 }
 
-function describeStart({ attempts, holder, startedAtMs = 0, lastDueAtMs }: JobHistory): Step {
-  const waitedMs = startedAtMs - (lastDueAtMs ?? Infinity);
-  // A takeover doesn't move the due time, so for later attempts the difference would include time spent running.
+/** When the job became due for its first attempt. Anything that makes it due again overwrites that time. */
+function findFirstDueTime({
+  attempts,
+  lastDueAtMs,
+  recentAttempts,
+}: JobHistory): number | undefined {
+  const startedAtMs = recentAttempts[0]?.startedAtMs;
+  return attempts === 1 && lastDueAtMs! <= startedAtMs! ? lastDueAtMs : undefined;
+}
+
+function findDelayEnd(job: JobHistory): number | undefined {
+  const dueAtMs = findFirstDueTime(job);
+  const wasDelayed = dueAtMs !== job.resumedAtMs && dueAtMs! - job.enqueuedAtMs >= DELAY_MS_MIN;
+  return wasDelayed ? dueAtMs : undefined;
+}
+
+function describeAttempt(attempt: Attempt, job: JobHistory): Step {
+  const [text, tone] = OUTCOMES[attempt.outcome];
+  const dueAtMs = findFirstDueTime(job);
   const wait =
-    attempts === 1 && waitedMs >= 0
-      ? `, after waiting ${formatElapsed(waitedMs)} for a worker`
-      : '';
+    dueAtMs === undefined
+      ? ''
+      : `, after waiting ${formatElapsed(attempt.startedAtMs - dueAtMs)} for a worker`;
   return {
-    title: attempts > 1 ? `Attempt ${attempts} started` : 'Started',
-    detail: `On ${holder}${wait}.`,
+    title: `Attempt ${attempt.attempt} ${text}`,
+    detail: `On ${attempt.holder}${wait}. ${describeDuration(attempt)}`,
+    tone,
   };
+}
+
+function describeDuration({ outcome, startedAtMs, endedAtMs }: Attempt): string {
+  if (endedAtMs === undefined) return '';
+  const duration = formatElapsed(endedAtMs - startedAtMs);
+  if (outcome !== 'crash') return `It ran for ${duration}.`;
+  return `The worker died, froze, or lost its connection, which was noticed ${duration} after the attempt started.`;
 }
 
 function describeEffect({ id, state, calls }: EffectReport): Step {
@@ -114,7 +146,7 @@ function describeEffect({ id, state, calls }: EffectReport): Step {
   };
 }
 
-function describeProgress({ commits, hasCheckpoint, attempts }: JobHistory): Step[] {
+function describeCommits({ commits, hasCheckpoint, attempts }: JobHistory): Step[] {
   if (commits === 0) return [];
   const span = attempts > 1 ? ' across all attempts' : '';
   return [

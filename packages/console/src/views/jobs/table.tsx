@@ -2,12 +2,17 @@
 import type { ComponentChildren, JSX } from 'preact';
 import type { ListedJob } from '../../../../holdfast/src/model/job-browser.ts';
 import type { JobReport, ReportPage } from '../../../../holdfast/src/model/jobs.ts';
-import { describeCause, describeState } from '../../../../holdfast/src/operator/advice.ts';
+import {
+  describeCause,
+  describeHandler,
+  describeState,
+} from '../../../../holdfast/src/operator/advice.ts';
 import { formatElapsed, now } from '../../clock.ts';
 import { linkToJob } from '../../navigation.ts';
 import { type Column, Moment, State } from '../../parts.tsx';
 import type { Polled } from '../../polling.ts';
 import { PagedTable } from '../records.tsx';
+import { progressCell } from './progress.tsx';
 
 const NONE = <span class="faint">–</span>;
 
@@ -21,7 +26,7 @@ const COLUMNS: readonly Column<ListedJob>[] = [
   { title: 'Job', cell: jobCell, width: '3fr' },
   { title: 'Type', cell: ({ name }) => name, width: '1.2fr' },
   ORDERING_KEY,
-  { title: 'State', cell: (job) => <State of={describeState(job)} />, width: '6rem' },
+  { title: 'State', cell: stateCell, width: '6rem' },
   { title: 'Attempts', cell: ({ attempts }) => attempts || NONE, width: '4.5rem', isWide: true },
   { title: 'Duration', cell: (job) => formatAttempt(job) ?? NONE, width: '4.5rem' },
   { title: 'When', cell: whenCell, width: '7.5rem' },
@@ -38,10 +43,22 @@ export function JobTable(props: {
 
 function jobCell(job: ListedJob): ComponentChildren {
   const note = job.waitingFor ? `waiting for job "${job.waitingFor}"` : describeCause(job);
+  const handler = describeHandler(job);
   return (
     <>
       <b>{job.id}</b>
       {note && <small class="note">{note}</small>}
+      {handler && <small class="note rejected">{handler}</small>}
+      {job.uniqueKey && <small class="note">unique key: {job.uniqueKey}</small>}
+    </>
+  );
+}
+
+function stateCell(job: ListedJob): ComponentChildren {
+  return (
+    <>
+      <State of={describeState(job)} />
+      {progressCell(job)}
     </>
   );
 }
@@ -56,8 +73,10 @@ function whenCell({ state, dueAtMs, startedAtMs, updatedAtMs }: ListedJob): Comp
 }
 
 /** How long the last attempt took, or has been running. In the other states, the row doesn't say when the attempt stopped. */
-export function formatAttempt({ state, startedAtMs, updatedAtMs }: JobReport): string | undefined {
-  if (startedAtMs === undefined) return undefined;
+export function formatAttempt(job: JobReport): string | undefined {
+  const { state, startedAtMs, updatedAtMs } = job;
+  // Running `onFailure` overwrites the job's start time.
+  if (startedAtMs === undefined || job.failureHandler) return undefined;
   if (state === 'running') return formatElapsed(now.value - startedAtMs);
   if (state !== 'completed' && state !== 'failed') return undefined;
   return formatElapsed(updatedAtMs - startedAtMs);

@@ -85,7 +85,7 @@ function describeTroubles({ findings }: Diagnosis, stores: CommandStores): Findi
     const { length } = shown.splice(SHOWN_PER_KIND);
     return [
       ...shown.map((one) => ({
-        ...report(kind, describeFinding(one), advice),
+        ...report(kind, describeFinding(one), one.note ? `${one.note} ${advice}` : advice),
         commands: listCommands(one, stores),
       })),
       ...(length > 0 ? [report(kind, `and ${length} more`, advice)] : []),

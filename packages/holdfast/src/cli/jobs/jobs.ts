@@ -5,14 +5,26 @@ import type { JobDetails, JobId, JobReport } from '../../model/jobs.ts';
 import {
   adviseOnJob,
   describeCause,
+  describeHandler,
   describeState,
   describeWaiting,
+  findProgress,
+  isPayloadErased,
   JOB_STATES,
+  warnAboutHandler,
 } from '../../operator/advice.ts';
-import { type JobRepair, repairFailed, repairJob, requireJob } from '../../operator/repairs.ts';
+import { excerptIfLarge, formatSize } from '../../operator/excerpts.ts';
+import {
+  type Confirmations,
+  type JobRepair,
+  repairFailed,
+  repairJob,
+  requireJob,
+} from '../../operator/repairs.ts';
 import { Command } from '../command.ts';
 import { oneOf } from '../options.ts';
 import { print, printResult } from '../output.ts';
+import { formatHistory } from './history.ts';
 import { formatBulkOutcome, INCLUDE_ORDERED_OPTION, warnIfIncluded } from './out-of-order.ts';
 import {
   AFTER_OPTION,
@@ -37,22 +49,29 @@ const FORCE_OPTION = [
 ] as const;
 
 /** A list leaves out these columns if none of its jobs has a value for them. */
-const OPTIONAL_COLUMNS = ['DUE', 'ORDERING KEY'];
+const OPTIONAL_COLUMNS = ['PROGRESS', 'DUE', 'ORDERING KEY', 'UNIQUE KEY'];
 const COLUMNS: Columns<JobReport> = {
   NAME: (job) => job.name,
   ID: (job) => job.id,
   STATE: describeState,
+  PROGRESS: formatProgress,
   DUE: (job) => (job.state === 'delayed' ? formatDueTime(job) : undefined),
   'ORDERING KEY': ({ orderingKey, holdsKey }) =>
     holdsKey ? `${orderingKey} (holds it)` : orderingKey,
+  'UNIQUE KEY': (job) => job.uniqueKey,
   ATTEMPTS: (job) => job.attempts,
   COMMITS: (job) => job.commits,
   UPDATED: (job) => new Date(job.updatedAtMs).toJSON(),
   HOLDER: (job) => job.holder,
-  CAUSE: describeCause,
+  CAUSE: (job) =>
+    [describeCause(job), describeHandler(job)].filter(Boolean).join('; ') || undefined,
 };
 const DETAILS: Columns<JobDetails> = {
   ...COLUMNS,
+  CAUSE: describeCause,
+  'FAILURE HANDLER': (job) => job.failureHandler,
+  'FAILURE HANDLER ERROR': (job) => job.failureHandlerError,
+  ENQUEUED: (job) => new Date(job.enqueuedAtMs).toJSON(),
   CRASHES: (job) => job.crashes || undefined,
   DUE: formatDueTime,
   'ORDERING KEY': (job) => job.orderingKey,
@@ -60,9 +79,12 @@ const DETAILS: Columns<JobDetails> = {
   'WAITING FOR KEY': ({ waitingForKey }) =>
     waitingForKey === undefined ? undefined : describeWaiting(waitingForKey),
   'STARTED BY': ({ parent }) => parent && `${parent.name}/${parent.id}`,
-  PAYLOAD: (job) => JSON.stringify(job.payload),
+  PAYLOAD: (job) =>
+    isPayloadErased(job)
+      ? "erased, because the job's type has keepPayload: false"
+      : formatValue(job.payload),
   CHECKPOINT: (job) => JSON.stringify(job.checkpoint),
-  RESULT: (job) => JSON.stringify(job.result),
+  RESULT: (job) => formatValue(job.result),
 };
 
 export const command = addStoreOptions(
@@ -102,12 +124,14 @@ A job that you retry or restart always resumes from its last checkpoint, and doe
 );
 
 addStoreOptions(
-  verbForOne('show', "Show a job's payload, checkpoint, result, and full error"),
+  verbForOne('show', "Show a job's payload, checkpoint, result, full error, and last ten attempts"),
 ).handle((values) =>
   withDatabase(values, async (database, stores) => {
     const job = await requireJob(database, values, LIMITS);
     const notes = [
       indent(job.errorDetail?.split('\n') ?? []),
+      formatHistory(job),
+      [warnAboutHandler(job) ?? []].flat(),
       [adviseOnJob(job) ?? []].flat(),
       [stores.describe()!],
     ];
@@ -150,9 +174,14 @@ addStoreOptions(
     `Cancel a job
 
 A cancelled job can't commit its transactions or start new effects (external API calls). To undo this, use holdfast jobs
-retry.`,
+retry.
+
+If the job's type has keepPayload: false, cancelling it erases its payload, so you can't retry it afterward. It's only
+cancelled if you pass --erase-payload.`,
     'Cancel all failed jobs',
-  ),
+  )
+    .option('--force', "Confirm that the job's pending onFailure handler may be skipped")
+    .option('--erase-payload', 'Confirm that a job with keepPayload: false may lose its payload'),
 ).handle((values) => repairSelected('cancel', values));
 
 function chooseColumns(jobs: readonly JobReport[]): Columns<JobReport> {
@@ -162,6 +191,17 @@ function chooseColumns(jobs: readonly JobReport[]): Columns<JobReport> {
         !OPTIONAL_COLUMNS.includes(title) || jobs.some((job) => cell(job) !== undefined),
     ),
   );
+}
+
+function formatProgress(job: JobReport): string | undefined {
+  const percent = findProgress(job);
+  return percent === undefined ? undefined : `${percent}%`;
+}
+
+function formatValue(value: unknown): string | undefined {
+  const excerpt = excerptIfLarge(value);
+  if (!excerpt) return JSON.stringify(value);
+  return `${excerpt.text} (add --json to see all ${formatSize(excerpt)})`;
 }
 
 function formatDueTime({ dueAtMs }: JobReport): string | undefined {
@@ -181,10 +221,9 @@ function verbForMany(name: string, about: string, many: string) {
     .option(...RUN_OPTION);
 }
 
-interface RepairValues extends StoreValues {
+interface RepairValues extends StoreValues, Confirmations {
   readonly json: boolean | undefined;
   readonly force?: boolean | undefined;
-  readonly includeOrdered?: boolean | undefined;
 }
 
 interface Selection {
@@ -205,18 +244,23 @@ async function repairSelected(
     );
   if (values.force)
     throw invalidArgument("--force only applies to a single job. Pass the job's name and ID.");
-  const { includeOrdered } = values;
+  const { includeOrdered, erasePayload } = values;
   const filter = { name, parent: run };
   warnIfIncluded(includeOrdered);
   return await withDatabase(values, async (database, stores) => {
-    const outcome = await repairFailed(database, repair, { ...LIMITS, ...filter, includeOrdered });
+    const outcome = await repairFailed(database, repair, {
+      ...LIMITS,
+      ...filter,
+      includeOrdered,
+      erasePayload,
+    });
     printResult(values.json, formatBulkOutcome(outcome, filter, stores), outcome);
   });
 }
 
 function repairOne(
   repair: JobRepair,
-  { name, id, force, includeOrdered, ...values }: RepairValues & JobId,
+  { name, id, force, includeOrdered, erasePayload, ...values }: RepairValues & JobId,
 ): Promise<number> {
   warnIfIncluded(includeOrdered);
   return withDatabase(values, async (database, stores) => {
@@ -226,9 +270,12 @@ function repairOne(
       id,
       force,
       includeOrdered,
+      erasePayload,
     });
     const undo =
-      repair === 'cancel' ? [formatCommand(stores, 'jobs retry', { words: [name, id] })] : [];
+      repair === 'cancel' && !outcome.isPermanent
+        ? [formatCommand(stores, 'jobs retry', { words: [name, id] })]
+        : [];
     printResult(values.json, [outcome.text, ...indent(undo)], outcome);
   });
 }

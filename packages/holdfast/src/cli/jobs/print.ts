@@ -56,7 +56,7 @@ export async function printFindings(stores: CommandStores): Promise<void> {
     print([
       '',
       `${finding.kind}: ${describeFinding(finding)}`,
-      ...indent([ADVICE[finding.kind], ...listCommands(finding, stores)]),
+      ...indent([finding.note, ADVICE[finding.kind], ...listCommands(finding, stores)]),
     ]);
   print(['', ...gaps.map(({ text }) => text), stores.describe()!]);
   if (jobs?.otherNamespaces.length)

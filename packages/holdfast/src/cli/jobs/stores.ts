@@ -55,7 +55,8 @@ export async function withStores(
     // If a library error ends by naming an option, show the equivalent flag instead.
     const text = message
       .replace(/`(force|extra|store|namespace)`\.$/, '--$1.')
-      .replace(/`includeOrdered`\.$/, '--include-ordered.');
+      .replace(/`includeOrdered`\.$/, '--include-ordered.')
+      .replace(/`erasePayload`\.$/, '--erase-payload.');
     const read = code === 'not-found' && stores.describe();
     throw new HoldfastError(code, read ? `${text} (${read})` : text, { outcome, cause });
   }

@@ -3,8 +3,16 @@ import { readBody } from '../../base/read-body.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { JobSelection } from '../../model/job-browser.ts';
 import type { JobOperations } from '../../model/job-operations.ts';
-import type { DatabaseWaitOptions, JobFilter, JobState, PageOptions } from '../../model/jobs.ts';
+import type {
+  DatabaseWaitOptions,
+  JobDetails,
+  JobFilter,
+  JobState,
+  PageOptions,
+} from '../../model/jobs.ts';
+import { excerptIfLarge } from '../excerpts.ts';
 import {
+  type Confirmations,
   type JobRepair,
   missingJob,
   parseResolution,
@@ -23,7 +31,7 @@ import {
   requirePermission,
   WAIT_MS,
 } from './call.ts';
-import { type JobAction, type JobReads, PAGE_LENGTH } from './protocol.ts';
+import { type JobAction, type JobData, type JobReads, PAGE_LENGTH } from './protocol.ts';
 import { queued } from './read-queue.ts';
 
 /**
@@ -38,7 +46,9 @@ interface JobCall extends Call {
   readonly limits: DatabaseWaitOptions;
 }
 
-const readJob = readDatabase((call) => requireJob(call.database, call, call.limits));
+const readJob = readDatabase((call) =>
+  requireJob(call.database, call, call.limits).then(toJobData),
+);
 const readEffect = readDatabase(({ database, id, limits }) => requireEffect(database, id, limits));
 
 export const JOB_READS: ReadRoutes<JobReads> = {
@@ -83,6 +93,18 @@ export const JOB_ACTIONS: Readonly<Record<JobAction, Route>> = {
     )(call);
   },
 };
+
+function toJobData(job: JobDetails): JobData {
+  const payloadExcerpt = excerptIfLarge(job.payload);
+  const resultExcerpt = excerptIfLarge(job.result);
+  return {
+    ...job,
+    payload: payloadExcerpt ? undefined : job.payload,
+    result: resultExcerpt ? undefined : job.result,
+    payloadExcerpt,
+    resultExcerpt,
+  };
+}
 
 function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => Promise<T> {
   return async (call) => {
@@ -129,8 +151,11 @@ function repairAll(repair: 'retry' | 'cancel'): Route {
   );
 }
 
-function parseConfirmation({ query }: Pick<Call, 'query'>): { readonly includeOrdered: boolean } {
-  return { includeOrdered: query.get('includeOrdered') === 'true' };
+function parseConfirmation({ query }: Pick<Call, 'query'>): Confirmations {
+  return {
+    includeOrdered: query.get('includeOrdered') === 'true',
+    erasePayload: query.get('erasePayload') === 'true',
+  };
 }
 
 function parseFilter({ name, query }: Call): JobFilter {

@@ -82,6 +82,7 @@ function listIncomplete({
 function toOverview({
   schedules,
   effects,
+  retriedEffects,
   examples,
   ...overview
 }: JobsDiagnosis): Overview['database'] {

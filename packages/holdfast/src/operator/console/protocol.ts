@@ -16,6 +16,7 @@ import type {
 import type { Gap } from '../diagnosis/diagnose.ts';
 import type { Contention, Finding, Lasting, Observations } from '../diagnosis/findings.ts';
 import type { SurveyPart } from '../diagnosis/locks.ts';
+import type { Excerpt } from '../excerpts.ts';
 import type { RunRow } from '../schedule-rows.ts';
 import type { ScheduleList } from '../schedules.ts';
 
@@ -86,6 +87,12 @@ export interface Overview {
   readonly deadlocked: readonly string[];
 }
 
+/** A payload or a result that's too large for the page is left out, and only its excerpt is sent. */
+export interface JobData extends JobDetails {
+  readonly payloadExcerpt: Excerpt | undefined;
+  readonly resultExcerpt: Excerpt | undefined;
+}
+
 /** Jobs are identified by `name` and `id`, and effects by `id`. Lists take `after` and `limit`. */
 export interface JobReads {
   /**
@@ -106,7 +113,7 @@ export interface JobReads {
    * Only users who can perform actions may see payloads, responses, results, checkpoints, and full
    * errors.
    */
-  readonly 'job-data': JobDetails;
+  readonly 'job-data': JobData;
   readonly 'effect-data': EffectDetails;
 }
 
@@ -126,7 +133,8 @@ export interface Reads extends JobReads {
  * Each action responds with an `Outcome`. A retry or restart takes `force=true` and `seen`. The
  * bulk actions on failed jobs take either `name`, or `parentName` with `parentId`. `resolve-effect`
  * takes `id`, `decision`, and `version`. Any action that could run a job after newer jobs with its
- * ordering key only does so with `includeOrdered=true`.
+ * ordering key only does so with `includeOrdered=true`. A cancellation only erases a payload with
+ * `erasePayload=true`, and only skips a pending `onFailure` handler with `force=true`.
  */
 export type JobAction =
   | 'retry-job'

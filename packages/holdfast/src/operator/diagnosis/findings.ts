@@ -18,7 +18,7 @@ export const ADVICE = {
   deadlock:
     'Break one of the locks. To keep this from happening again, always acquire them in the same order, or pass all the names to one withLock call.',
   'effect-in-doubt':
-    'Ask the provider whether the call went through, then resolve the effect, and its job resumes automatically. Retrying is safe, but it only helps if the effect uses idempotentFor or recover.',
+    'To resolve an effect, ask the provider whether the call went through, and record what you find. Its job then resumes automatically.',
   'blocked-key':
     "A job that's in doubt keeps its ordering key, so that later jobs can't overtake it. Resolve its effect to unblock the key. Canceling the job also frees the key, but later jobs then run while the effect is still in doubt.",
   'late-response':
@@ -80,6 +80,8 @@ export interface Finding {
   readonly text: string;
   /** A short form of the error from the job or effect that `text` mentions. */
   readonly error?: string | undefined;
+  /** What to know about this particular finding, in addition to the `ADVICE` for its kind. */
+  readonly note?: string | undefined;
   readonly remedies?: readonly Remedy[];
   readonly cycle?: readonly CycleStep[];
 }

@@ -11,7 +11,14 @@ import type {
   JobSummary,
   JobsOverview,
 } from '../../model/jobs.ts';
-import { countNoun, describeWaiting, findEffectKind } from '../advice.ts';
+import {
+  countNoun,
+  describeHandler,
+  describeWaiting,
+  describeWindow,
+  findEffectKind,
+  warnAboutHandler,
+} from '../advice.ts';
 import type { Finding, Remedy } from './findings.ts';
 
 export type Blocker = Pick<JobDetails, 'name' | 'id' | 'effect' | 'orderingKey' | 'waitingForKey'>;
@@ -20,6 +27,8 @@ export interface JobsDiagnosis extends JobsOverview {
   readonly schedules: readonly DatabaseScheduleReport[];
   /** The effects that need manual intervention. */
   readonly effects: readonly EffectReport[];
+  /** The effects that an active job is retrying while their `idempotentFor` window is open. */
+  readonly retriedEffects: readonly EffectReport[];
   /**
    * For each job type, up to one failed, one in-doubt, and one stalled job whose problem isn't
    * explained by an effect.
@@ -97,8 +106,21 @@ function describeEffects(group: readonly EffectReport[]): Finding {
     name: job?.name ?? id,
     text: `${subject}${job ? ` of "${job.name}"` : ''} ${EFFECT_TEXTS[kind]}${example}`,
     error: isDoubt ? error : undefined,
+    note: isDoubt ? describeRetrying(group) : undefined,
     remedies,
   };
+}
+
+/** Says whether a retry would resolve these in-doubt effects. An effect doesn't record whether it uses `recover`. */
+function describeRetrying(effects: readonly EffectReport[]): string {
+  const windows = effects.flatMap(({ retryableUntilMs }) => retryableUntilMs ?? []);
+  if (windows.length === 0)
+    return 'No idempotentFor window is open, so retrying is safe but only helps if the effect uses recover.';
+  const untilMs = Math.min(...windows);
+  if (windows.length < effects.length)
+    return `${describeWindow(untilMs, `${windows.length} of these calls`)}, so retry first, and then resolve the effects that are left.`;
+  const calls = effects.length > 1 ? 'these calls' : 'this call';
+  return `${describeWindow(untilMs, calls)}, so you can simply retry instead of asking the provider.`;
 }
 
 function describeBlockedKeys(job: Blocker, jobs: JobsDiagnosis): Finding {
@@ -129,31 +151,41 @@ function describeJobs(example: JobReport, jobs: JobsDiagnosis): Finding[] {
       ? `${count} "${name}" ${noun}s have ${what}, such as "${id}"`
       : `the "${name}" ${noun} "${id}" has ${what}`) +
     (parent ? `, enqueued by "${parent.name}" (${parent.id})` : '');
+  const canRepair = !example.isAtMostOnce && !isOvertaken && example.failureHandler !== 'pending';
   const remediesWith = (repair: Remedy): Remedy[] => [
     { action: 'list-jobs', name, state },
-    ...(example.isAtMostOnce || isOvertaken ? [] : [repair]),
+    ...(canRepair ? [repair] : []),
   ];
   if (example.isStalled) {
-    const pause = state === 'delayed' ? 'snoozing' : 'waiting for a retry';
-    const where = state === 'running' ? `on ${example.holder}` : pause;
-    const text = `${describe(stalled, 'stalled')}, ${where}`;
-    return lacksWorker
-      ? []
-      : [
-          {
-            kind: 'stalled-job',
-            name,
-            text,
-            error,
-            remedies: remediesWith({ action: 'restart-job', name, id }),
-          },
-        ];
+    if (lacksWorker) return [];
+    const text = `${describe(stalled, 'stalled')}, ${describeStall(example)}`;
+    const remedies = remediesWith({ action: 'restart-job', name, id });
+    return [{ kind: 'stalled-job', name, text, ...explainStall(example, jobs), remedies }];
   }
   const count = counts[state]! - listDoubtedJobs(jobs.effects, name, state).size;
   const remedies = remediesWith({ action: 'retry-failed', name });
-  return state === 'failed'
-    ? [{ kind: 'failed-job', name, text: describe(count, 'failed'), error, remedies }]
-    : [{ kind: 'in-doubt-job', name, text: describe(count, 'been in doubt'), remedies }];
+  if (state !== 'failed')
+    return [{ kind: 'in-doubt-job', name, text: describe(count, 'been in doubt'), remedies }];
+  const note = warnAboutHandler(example);
+  const text = describe(count, 'failed') + (note ? ', and so has its onFailure handler' : '');
+  return [{ kind: 'failed-job', name, text, error, note, remedies }];
+}
+
+function describeStall({ state, holder, failureHandler }: JobReport): string {
+  if (failureHandler === 'pending') return 'waiting for its onFailure handler after giving up';
+  if (state === 'running') return `on ${holder}`;
+  return state === 'delayed' ? 'snoozing' : 'waiting for a retry';
+}
+
+function explainStall(job: JobReport, jobs: JobsDiagnosis): Pick<Finding, 'error' | 'note'> {
+  if (job.failureHandler === 'pending') return { error: describeHandler(job) };
+  const effect = jobs.retriedEffects.find(
+    (one) => one.job?.name === job.name && one.job.id === job.id,
+  );
+  if (!effect) return { error: job.error };
+  return {
+    note: `The effect "${effect.id}" still has no response after ${countNoun(effect.calls, 'call')}, so check whether its provider is down. ${describeWindow(effect.retryableUntilMs!)}, so the job can safely keep retrying.`,
+  };
 }
 
 function describeOrphans({ name, counts: { waiting = 0, running = 0 } }: JobSummary): Finding {

@@ -1,17 +1,9 @@
 /** Reads just enough of a database's jobs, effects, and schedules to produce findings. */
 import type { JobOperations } from '../../model/job-operations.ts';
-import type {
-  DatabaseWaitOptions,
-  EffectReport,
-  JobReport,
-  JobSummary,
-  PageOptions,
-  ReportPage,
-} from '../../model/jobs.ts';
+import type { DatabaseWaitOptions, EffectReport, JobReport, JobSummary } from '../../model/jobs.ts';
+import { readAll, readPages } from '../pages.ts';
 import { type Blocker, type JobsDiagnosis, listDoubtedJobs } from './job-findings.ts';
 
-/** Most searches stop at one of the first rows, so the first page is short. */
-const PAGE_LENGTH = { first: 50, later: 1_000 };
 /** Reading more effects than this would only increase the counts in the findings. */
 export const EFFECTS_MAX = 5_000;
 
@@ -24,8 +16,12 @@ export async function diagnoseJobs(
   const overview = await database.jobs.overview(limits);
   const schedules = await database.schedules.list(limits);
   const effects: EffectReport[] = [];
-  for await (const effect of readAll((page) => database.effects.list({ ...page, ...limits })))
-    if (effect.needsIntervention && effects.push(effect) === EFFECTS_MAX) break;
+  const retriedEffects: EffectReport[] = [];
+  for await (const effect of readAll((page) => database.effects.list({ ...page, ...limits }))) {
+    if (effect.needsIntervention) effects.push(effect);
+    else if (isBeingRetried(effect)) retriedEffects.push(effect);
+    if (effects.length === EFFECTS_MAX) break;
+  }
   const examples: JobReport[] = [];
   const blockers: Blocker[] = [];
   for (const summary of overview.names) {
@@ -33,7 +29,11 @@ export async function diagnoseJobs(
     if (summary.blockedKeys > 0)
       blockers.push(...(await findBlocker(database, summary.name, limits)));
   }
-  return { ...overview, schedules, effects, examples, blockers };
+  return { ...overview, schedules, effects, retriedEffects, examples, blockers };
+}
+
+function isBeingRetried({ state, calls, retryableUntilMs }: EffectReport): boolean {
+  return retryableUntilMs !== undefined && (state === 'in-doubt' || calls > 1);
 }
 
 /** Finds one in-doubt job that holds an ordering key. Its payload is left out, because read-only users see the findings. */
@@ -63,8 +63,12 @@ async function findExamples(
   { effects, limits }: { effects: readonly EffectReport[]; limits: DatabaseWaitOptions },
 ): Promise<JobReport[]> {
   const find = async (state: JobReport['state'], isExample: (job: JobReport) => boolean) => {
-    for await (const job of readAll((page) => jobs.list({ name, state, ...page, ...limits })))
-      if (isExample(job)) return [job];
+    for await (const page of readPages((page) => jobs.list({ name, state, ...page, ...limits }))) {
+      const found = page.filter(isExample);
+      // A failed `onFailure` handler may have left the application's data wrong, so it's the better example.
+      const example = found.find((job) => job.failureHandler === 'failed') ?? found[0];
+      if (example) return [example];
+    }
     return [];
   };
   const effectIds = new Set<string | undefined>(effects.map(({ id }) => id));
@@ -77,13 +81,4 @@ async function findExamples(
       : []),
     ...(stalled ? (await jobs.list({ name, stalled: true, limit: 1, ...limits })).items : []),
   ];
-}
-
-async function* readAll<T>(read: (page: PageOptions) => Promise<ReportPage<T>>): AsyncGenerator<T> {
-  let after: string | undefined;
-  do {
-    const page = await read({ after, limit: after ? PAGE_LENGTH.later : PAGE_LENGTH.first });
-    yield* page.items;
-    after = page.next;
-  } while (after !== undefined);
 }
