@@ -15,7 +15,7 @@ import type {
   RetryOptions,
 } from '../../model/jobs.ts';
 import type { OptionCheck } from '../../model/options.ts';
-import { closeAttempt, listAttempts } from '../history.ts';
+import { closeAttempt, listAttempts, restoreAtMostOnce } from '../history.ts';
 import type { Limits } from '../host.ts';
 import {
   ACTIVE,
@@ -94,7 +94,9 @@ export function operateJobs(worker: Worker): Jobs {
         if (isCancelledOnRequest(row)) return undefined;
         if (isFailing(row) && !options.force) return 'wait';
         const change = await prepareCancel(tables, row, limits);
-        return { ...change, ...(isFailing(row) && SKIPPED_HANDLER) };
+        return isFailing(row)
+          ? { ...change, ...SKIPPED_HANDLER, ...restoreAtMostOnce(row) }
+          : change;
       };
       const before = await decideJob(tables, { name, id, decide }, limits);
       if (before?.state === 'running') worker.abortAttempt(before, 'cancelled');

@@ -8,7 +8,7 @@ import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
 import { isRetryable } from '../effects/rules.ts';
 import { describeFailure } from '../error-texts.ts';
-import { ATTEMPT_COLUMNS, type AttemptEnd } from '../history.ts';
+import { ATTEMPT_COLUMNS, type AttemptEnd, restoreAtMostOnce } from '../history.ts';
 import {
   afterCrash,
   afterHandOver,
@@ -39,7 +39,6 @@ export const TAKEN_COLUMNS = [
   'commits',
   'failures',
   'crashes',
-  'at_most_once',
   'scheduled_at',
   'stalls_at',
   'retention_ms',
@@ -146,12 +145,13 @@ export function toAttemptEnd(ending: Exclude<Ending, { kind: 'completed' }>): At
 }
 
 /** Taking the job counted as an attempt, but only the job's own handler makes attempts. */
-function afterFailureHandler({ attempts }: TakenJob): JobChange {
+function afterFailureHandler(row: TakenJob): JobChange {
   return {
     state: 'failed',
     failure_handler: 'completed',
     failure_handler_error: null,
-    attempts: attempts - 1,
+    attempts: row.attempts - 1,
+    ...restoreAtMostOnce(row),
   };
 }
 

@@ -34,7 +34,6 @@ const STRAY_COLUMNS = [
   ...ATTEMPT_COLUMNS,
   'commits',
   'crashes',
-  'at_most_once',
   'error',
   'ordering_hash',
 ] as const;
