@@ -8,11 +8,11 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/index.ts';
 import { addResponse, describeEffect, findEffect, SCHEDULE, startReplica } from './application.ts';
 import { completionsOf } from './facts.ts';
-import type { Call, Effect, Enqueue, Job, Operation, Write } from './history.ts';
+import type { Call, Effect, Enqueue, Job, Listed, Operation, Write } from './history.ts';
 import * as inputs from './inputs.ts';
 import { HOUR_MS, type JobInput, MINUTE_MS, type Mix, MONTH_MS } from './inputs.ts';
 import { START_MS, type Trap } from './simulation.ts';
-import type { Replica, World } from './world.ts';
+import type { Host, Replica, World } from './world.ts';
 
 export interface Context {
   readonly world: World;
@@ -24,11 +24,14 @@ export interface Context {
 export type Topic =
   | 'enqueue'
   | 'wait'
+  | 'failure'
+  | 'look'
   | 'operate'
   | 'retryFailed'
   | 'includeOrdered'
   | 'effect'
   | 'schedule'
+  | 'runDueJobs'
   | 'fault'
   | 'time';
 
@@ -63,13 +66,19 @@ export const ACTIONS: Record<string, Action> = {
 
   enqueueMany: action(['enqueue', 3], jobList, ({ world, replica, count }, list) => {
     const jobs = addJobs(world, list);
-    const call = world.call(replica, `enqueueMany ${jobs.map(describe).join(', ')}`, async () => {
-      const result = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry));
-      for (const [at, job] of jobs.entries()) job.id = result.ids[at];
-      if (result.created === jobs.length) Object.assign(call, { created: true });
-      count();
-      return result.created;
-    });
+    const call = world.call(
+      replica,
+      `enqueueMany ${jobs.map(describe).join(', ')}`,
+      async (own) => {
+        const result = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry));
+        for (const [at, job] of jobs.entries())
+          noteId(world, job, { call: own, id: result.ids[at]! });
+        const others = jobs.filter((job) => !job.duplicates.has(own));
+        if (result.created === others.length) Object.assign(own, { created: true });
+        count();
+        return result.created;
+      },
+    );
     for (const job of jobs) job.enqueues.push(call);
   }),
 
@@ -103,8 +112,12 @@ export const ACTIONS: Record<string, Action> = {
     if (job) void get(context, job);
   }),
 
-  cancel: action(['operate', 2], target, (context, back) =>
-    operateOnJob(context, { kind: 'cancel', back }),
+  list: action(['look', 2], none, (context) => void list(context).catch(() => {})),
+
+  cancel: action(
+    ['operate', 2],
+    fc.record({ back: target, force: inputs.chance(25) }),
+    (context, input) => operateOnJob(context, { kind: 'cancel', ...input }),
   ),
 
   retry: action(
@@ -117,6 +130,42 @@ export const ACTIONS: Record<string, Action> = {
     ['operate', 2],
     fc.record({ back: target, force: fc.boolean() }),
     (context, input) => operateOnJob(context, { kind: 'restart', ...input }),
+  ),
+
+  /** `onFailure` usually commits within milliseconds, so an action at a random time would rarely meet it. */
+  'operate on the next job that gives up': action(
+    ['failure', 2],
+    fc.record({
+      kind: fc.constantFrom('cancel', 'retry', 'restart'),
+      force: inputs.chance(30),
+      afterMs: fc.constantFrom(0, 3, 8, 50),
+    }),
+    (context, { afterMs, ...input }) => {
+      const { world, replica } = context;
+      world.failureListeners.push((job) =>
+        replica.process.wakeAt(world.simulation.nowMs + afterMs, () =>
+          operateOnJob(context, { ...input, back: 0 }, [job]),
+        ),
+      );
+    },
+  ),
+
+  'strike the next worker whose job gives up': action(
+    ['failure', 1],
+    fc.record({
+      // The worker records the failure, takes the job again, and then commits.
+      writesLeft: fc.constantFrom(3, 3, 2, 1, 4),
+      fault: fc.constantFrom(
+        { text: 'crashes', frozenMs: Infinity },
+        { text: 'writes', frozenMs: 25_000 },
+        { text: 'loses a request', loses: 'request', frozenMs: 0 } as const,
+        { text: 'loses a response', loses: 'response', frozenMs: 0 } as const,
+      ),
+    }),
+    (context, { writesLeft, fault }) =>
+      context.world.failureListeners.push((_, replica) =>
+        setTrap({ ...context, replica }, { ...fault, writesLeft }),
+      ),
   ),
 
   'cancel by key': action(['operate', 1], target, (context, back) => {
@@ -228,6 +277,17 @@ export const ACTIONS: Record<string, Action> = {
 
   resume: action(['schedule', 1], none, (context) => void resume(context)),
 
+  runDueJobs: action(
+    ['runDueJobs', 1],
+    fc.constantFrom(MINUTE_MS, 4_000, 1_000),
+    (context, timeoutMs) => {
+      // The `api` replica has no handlers, so it would have nothing to run.
+      const { world, replica: chosen } = context;
+      const replica = chosen.name === 'api' ? world.replicas.get('worker 2')! : chosen;
+      if (!replica.process.isFrozen) runDueJobs({ ...context, replica }, timeoutMs);
+    },
+  ),
+
   crash: action(['fault', 1], atWrite, (context, writesLeft) =>
     setTrap(context, { writesLeft, text: 'crashes', frozenMs: Infinity }),
   ),
@@ -260,8 +320,13 @@ export const ACTIONS: Record<string, Action> = {
 
   redeploy: action(
     ['fault', 1],
-    fc.record({ settings: inputs.settings, drain: fc.constantFrom(0, 3_000) }),
-    async ({ world, replica, count }, { settings, drain }) => {
+    (mix) => fc.record({ next: inputs.settings(mix), drain: fc.constantFrom(0, 3_000) }),
+    async ({ world, replica, count }, { next, drain }) => {
+      // If no worker had `onFailure` any longer, each job that's owed a call would take minutes to fail.
+      const settings = {
+        ...next,
+        hasOnFailure: next.hasOnFailure || replica.settings.hasOnFailure,
+      };
       world.noteTrouble(
         `${replica.name} is redeployed with ${JSON.stringify(settings)}`,
         drain + 5_000,
@@ -302,7 +367,7 @@ export async function letTimePass({ simulation }: World, ms: number): Promise<vo
 }
 
 export async function skipAhead(world: World, ms: number): Promise<void> {
-  world.noteTrouble(`${ms / MINUTE_MS} minutes pass`, ms);
+  world.noteTrouble(`${ms / MINUTE_MS} minutes pass`, ms, { isPause: true });
   await world.simulation.skip(ms);
 }
 
@@ -313,12 +378,38 @@ export function resume(context: Context): Call {
   );
 }
 
+export function runDueJobs({ world, replica, count }: Context, timeoutMs: number): void {
+  const call = world.call(replica, `runDueJobs for ${timeoutMs} ms`, async () => {
+    const began = world.history.now();
+    let isInterrupted = true;
+    try {
+      const result = await replica.holdfast.runDueJobs({ timeout: timeoutMs });
+      isInterrupted = result.hasTimedOut;
+      for (const [outcome, times] of Object.entries(result))
+        world.count(`runDueJobs: ${outcome}`, Number(times));
+      count();
+      return result;
+    } finally {
+      if (isInterrupted) world.history.troubles.push({ from: began, until: world.history.now() });
+    }
+  });
+  world.history.dueRuns.push({ call, timeoutMs, isWorker: replica.isWorker });
+}
+
+export async function list({ world, replica, count }: Context): Promise<readonly Listed[]> {
+  const began = world.history.now();
+  const { items } = await replica.holdfast.jobs.list({ limit: 500 });
+  world.history.listings.push({ began, ended: world.history.now(), items });
+  count();
+  return items;
+}
+
 export async function get({ world, replica, count }: Context, job: Job): Promise<void> {
   const call = world.call(replica, `get ${job.label}`, async () => {
     const found = await replica.holdfast.jobs.get(job.name, job.id!);
     if (!found) return undefined;
-    const { state, attempts, result, coalescedInto } = found;
-    return { state, attempts, result, coalescedInto };
+    const { state, failureHandler, effect, attempts, payload, result, coalescedInto } = found;
+    return { state, failureHandler, effect, attempts, payload, result, coalescedInto };
   });
   await call.done;
   if (call.status !== 'resolved') return;
@@ -349,13 +440,18 @@ export async function resolveEffect(
   );
 }
 
-function addJob(world: World, { id, sync, orderingKey, when, script }: JobInput): Job {
+function addJob(
+  world: World,
+  { sync, orderingKey, uniqueKey, when, script, ...input }: JobInput,
+): Job {
+  // If the ID were generated, the result of `enqueueMany` wouldn't show which entries were duplicates.
+  const id = uniqueKey && input.id === 'generated' ? 'own' : input.id;
   const timing = when && 'runAt' in when ? { runAt: world.simulation.nowMs + when.runAt } : when;
   // A `sync` job shares its payload with others, so its handler can only recognize it by its ID.
   const identity = sync
     ? ({ name: 'sync', payload: sync } as const)
     : ({ name: 'task', ...(id !== 'own' && { id: id === 'generated' ? undefined : id }) } as const);
-  return world.addJob({ ...identity, ...timing, orderingKey, script });
+  return world.addJob({ ...identity, ...timing, orderingKey, uniqueKey, script });
 }
 
 /** The jobs in a list have the same type, and different IDs. */
@@ -367,10 +463,20 @@ function addJobs(world: World, list: readonly JobInput[]): Job[] {
   });
 }
 
-function toOptions({ id, orderingKey, delay, runAt }: Job): EnqueueOptions {
+/** Records the ID that an enqueue returned. That's another job's ID if the unique key was taken. */
+function noteId(world: World, job: Job, { call, id }: { call: Call; id: string }): void {
+  job.id ??= id;
+  // A transaction's callback may run again, with a different result.
+  if (id === job.id) job.duplicates.delete(call);
+  else job.duplicates.set(call, id);
+  if (job.uniqueKey) world.count(`uniqueKey: ${id === job.id ? 'own ID' : 'duplicate'}`);
+}
+
+function toOptions({ id, orderingKey, uniqueKey, delay, runAt }: Job): EnqueueOptions {
   return {
     id,
     orderingKey,
+    uniqueKey,
     delay: delay === undefined ? undefined : `${delay}ms`,
     runAt: runAt === undefined ? undefined : new Date(START_MS + runAt),
   };
@@ -380,7 +486,17 @@ function toEntry(job: Job): EnqueueOptions & { payload: string } {
   return { payload: job.payload, ...toOptions(job) };
 }
 
-function describe({ label, name, id, payload, orderingKey, delay, runAt, script }: Job): string {
+function describe({
+  label,
+  name,
+  id,
+  payload,
+  orderingKey,
+  uniqueKey,
+  delay,
+  runAt,
+  script,
+}: Job): string {
   const steps = script.steps.map((step) =>
     typeof step === 'string' ? step : `${step.style} effect`,
   );
@@ -388,8 +504,10 @@ function describe({ label, name, id, payload, orderingKey, delay, runAt, script 
     id: id === label ? undefined : id,
     sync: name === 'sync' ? payload : undefined,
     orderingKey,
+    uniqueKey,
     delay,
     runAt,
+    onFailure: script.onFailure === 'returns' ? undefined : script.onFailure,
   };
   const details = Object.entries(options).flatMap(([key, value]) =>
     value === undefined ? [] : `${key}=${value}`,
@@ -403,9 +521,9 @@ function enqueue({ world, replica, count }: Context, job: Job): void {
     const { id, created } = await replica.types[job.name]
       .enqueue(job.payload, toOptions(job))
       .finally(count);
-    job.id = id;
+    noteId(world, job, { call, id });
     call.created = created;
-    return { created };
+    return { id, created };
   });
   job.enqueues.push(call);
 }
@@ -418,7 +536,10 @@ function enqueueAndWait({ world, replica, count }: Context, job: Job): void {
   job.waits.push(call);
 }
 
-/** Unless it would block other writers, the transaction stays open while the next events run. */
+/**
+ * Unless it would block other writers, the transaction stays open while the next events run. An uncommitted unique key would
+ * block them, so a transaction with such a key waits before it enqueues instead, which leaves it with an outdated snapshot.
+ */
 async function enqueueInTransaction(
   { world, replica, count }: Context,
   list: readonly JobInput[],
@@ -430,18 +551,28 @@ async function enqueueInTransaction(
   const write: Write = { kind: 'enqueue', label: `the transaction with ${jobs[0]!.label}` };
   const staysOpen = !database.hasOneWriter && jobs.every((job) => job.id !== 'x' && job.id !== 'y');
   const { promise: isOpen, resolve: noteOpen } = deferred<void>();
-  const call = world.call(replica, label, async () => {
+  const hasUniqueKey = jobs.some((job) => job.uniqueKey);
+  const stayOpen = async () => {
+    // MongoDB's driver may run the transaction's callback again.
+    if (!staysOpen || !world.isFirstTime(label)) return;
+    await new Promise<void>((resolve) => {
+      const run = () => Promise.all([resolve(), call.done]);
+      simulation.add({ atMs: simulation.nowMs + simulation.random.integer(1, 200), run });
+      noteOpen();
+    });
+  };
+  const call: Call & { done: Promise<unknown> } = world.call(replica, label, async (own) => {
     await database.client.transact(async (tx) => {
-      const { ids } = await replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx });
-      for (const [at, job] of jobs.entries()) job.id = ids[at];
       await world.write(tx, write, undefined);
-      // MongoDB's driver may run this callback again.
-      if (staysOpen && world.isFirstTime(label))
-        await new Promise<void>((resolve) => {
-          const run = () => Promise.all([resolve(), call.done]);
-          simulation.add({ atMs: simulation.nowMs + simulation.random.integer(1, 200), run });
-          noteOpen();
-        });
+      await database.takeSnapshot(tx);
+      if (hasUniqueKey) await stayOpen();
+      // Holdfast may look for a key's job on another connection.
+      const { ids } = await world.network.bypass(replica.process, async () =>
+        replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx }),
+      );
+      for (const [at, job] of jobs.entries()) noteId(world, job, { call: own, id: ids[at]! });
+      if (jobs.some((job) => job.duplicates.has(own))) world.count('uniqueKey: tx has a duplicate');
+      if (!hasUniqueKey) await stayOpen();
       count();
       if (ending === 'roll back') rollBack();
     });
@@ -462,7 +593,12 @@ function canRepeat({ id, label, run, enqueues }: Job): boolean {
 }
 
 function listOpenJobs({ history }: World): Job[] {
-  return history.jobs.filter((job) => job.id && completionsOf(history, job).length === 0);
+  return history.jobs.filter(
+    (job) =>
+      job.id &&
+      job.duplicates.size < job.enqueues.length &&
+      completionsOf(history, job).length === 0,
+  );
 }
 
 function pick<T>(candidates: readonly T[], back: number): T | undefined {
@@ -488,12 +624,17 @@ function operate(
 function operateOnJob(
   context: Context,
   { kind, back, force }: { kind: 'cancel' | 'retry' | 'restart'; back: number; force?: boolean },
+  candidates = listOpenJobs(context.world),
 ): void {
-  const { name, id, label } = pick(listOpenJobs(context.world), back) ?? {};
+  const { world, replica } = context;
+  const { name, id, label } = pick(candidates, back) ?? {};
   if (!name || !id) return;
   const operation = { kind, covers: (job: Job) => job.id === id, isForced: force === true };
   operate(context, `${kind} ${label}${force ? ' with force' : ''}`, operation, () =>
-    context.replica.holdfast.jobs[kind](name, id, force ? { force } : {}),
+    replica.holdfast.jobs[kind](name, id, force ? { force } : {}).catch((error: Error) => {
+      if (error.message.includes('has its unique key')) world.count('uniqueKey: blocks a retry');
+      throw error;
+    }),
   );
 }
 
@@ -513,19 +654,18 @@ function retryFailed(
       listed: { began, ids: items.map(({ id }) => id) },
     } as const;
     const label = `retryFailed ${filter.name}${includeOrdered ? ' with includeOrdered' : ''}`;
-    operate(
-      context,
-      label,
-      operation,
-      async () => (await jobs.retryFailed({ ...filter, includeOrdered })).retried,
-    );
+    operate(context, label, operation, async () => {
+      const { retried, skipped } = await jobs.retryFailed({ ...filter, includeOrdered });
+      context.world.count('uniqueKey: skipped by retryFailed', skipped.uniqueKey);
+      return retried;
+    });
   };
   jobs.list({ ...filter, state: 'failed' }).then(retry, () => {});
 }
 
 /** The fault only counts once it has struck. */
 function setTrap(
-  { world, replica: { name, process }, count }: Context,
+  { world, replica: { name, process }, count }: Omit<Context, 'replica'> & { replica: Host },
   { text, frozenMs, ...trap }: Omit<Trap, 'spring'> & { text: string; frozenMs: number },
 ): void {
   const spring = () => {
@@ -534,6 +674,7 @@ function setTrap(
     world.noteTrouble(
       `${name} ${text}${isFreeze ? ` and freezes for ${frozenMs} ms` : ''}`,
       isFreeze ? frozenMs : 0,
+      { isPause: isFreeze },
     );
     count();
   };

@@ -3,6 +3,7 @@ import {
   type DatabaseSchedule,
   type EffectCall,
   HoldfastError,
+  type JobFailure,
   NonRetryableError,
   type Job as RunningJob,
 } from '../../../packages/holdfast/src/index.ts';
@@ -19,14 +20,14 @@ import type {
 } from './history.ts';
 import { IDEMPOTENT_FOR_MS } from './promises.ts';
 import { failIfHung, Process, START_MS } from './simulation.ts';
-import type { Replica, ReplicaName, World } from './world.ts';
-
-type Host = Omit<Replica, 'types' | 'schedule'>;
+import type { Host, Replica, ReplicaName, World } from './world.ts';
 
 export const SCHEDULE = 'report';
 const SNOOZE_MS = 3_000;
 const SLEEP_MS = 2_500;
 const EFFECT_TIMEOUT_MS = 2_000;
+/** A provider that's down fails more requests than the default retries allow. */
+const OUTAGE_REQUESTS = 5;
 
 export async function startReplica(
   world: World,
@@ -34,42 +35,80 @@ export async function startReplica(
   settings: Settings,
 ): Promise<void> {
   const process = new Process(world.simulation);
-  world.network.starting.add(process);
   const options = { clock: process, retention: `${settings.retention}ms`, log() {} } as const;
-  const holdfast = await failIfHung(`Starting ${name}`, world.database.client.guard(options));
-  // These methods load their code on first use, which takes real time. An invalid call gets that over with.
-  const groups = [holdfast.jobs, holdfast.effects, holdfast.schedules];
-  await Promise.allSettled(groups.map((methods) => methods.list({ waitTimeout: -1 })));
-  world.network.starting.delete(process);
-  const replica = defineJobs(world, { name, process, settings, holdfast });
+  const holdfast = await world.network.bypass(process, async () => {
+    const started = await failIfHung(`Starting ${name}`, world.database.client.guard(options));
+    // These methods load their code on first use, which takes real time. An invalid call gets that over with.
+    const groups = [started.jobs, started.effects, started.schedules];
+    await Promise.allSettled(groups.map((methods) => methods.list({ waitTimeout: -1 })));
+    return started;
+  });
+  const isWorker = name !== 'api' && settings.backgroundWorkers >= (name === 'worker 1' ? 1 : 2);
+  if (name !== 'api') world.history.deployments.push(settings);
+  const replica = defineJobs(world, { name, process, settings, isWorker, holdfast });
   world.replicas.set(name, replica);
   world.everStarted.push(replica);
 }
 
 function defineJobs(world: World, host: Host): Replica {
   const { holdfast, settings } = host;
-  const { retention, coalesce, retries, ...common } = settings;
+  const { retention, coalesce, retries, hasOnFailure, backgroundWorkers, ...common } = settings;
+  const findJob = (name: Job['name'], id: string, payload: string) =>
+    world.history.jobs.find((job) => (name === 'task' ? job.label === payload : job.id === id))!;
   const define = (name: Job['name']) =>
     host.name === 'api'
       ? holdfast.defineJob<string, unknown, number>(name)
-      : holdfast.defineJob(
+      : holdfast.defineJob<string, unknown, number>(
           name,
-          (payload: string, running): Promise<unknown> => {
-            const isJob = ({ id, label }: Job) =>
-              name === 'task' ? label === payload : id === running.id;
-            return new Handler(world, host, world.history.jobs.find(isJob)!, running).run();
-          },
+          (payload: string, running): Promise<unknown> =>
+            new Handler(world, host, findJob(name, running.id, payload), running).run(),
           {
             ...common,
             backoff: `${common.backoff}ms`,
             initialCheckpoint: 0,
             coalesce: coalesce && name === 'sync',
-            ...(!common.atMostOnce && { retries }),
+            worker: host.isWorker,
+            ...(!common.atMostOnce && retries !== undefined && { retries }),
+            ...(hasOnFailure && {
+              onFailure: (tx: unknown, failure: JobFailure<string>) =>
+                handleFailure(world, host, {
+                  tx,
+                  failure,
+                  job: findJob(name, failure.id, failure.payload),
+                }),
+            }),
           },
         );
   const types = { task: define('task'), sync: define('sync') };
   const hasSchedule = host.name !== 'api' && world.hasSchedule;
   return { ...host, types, schedule: hasSchedule ? startSchedule(world, host, types) : undefined };
+}
+
+/** Writes a row before it throws, so that we can see whether the row is rolled back. */
+function handleFailure(
+  world: World,
+  host: Host,
+  { tx, failure, job }: { tx: unknown; failure: JobFailure<string>; job: Job },
+): unknown {
+  const { reason, effectsInDoubt } = failure;
+  const label = `onFailure call ${job.failureCalls.length + 1} for ${job.label}`;
+  const call = {
+    at: world.history.note(`    ${host.name} starts ${label} (${reason})`),
+    effectsInDoubt,
+  };
+  job.failureCalls.push(call);
+  world.count(`onFailure: reason is ${reason}`);
+  if (effectsInDoubt.length > 0) world.count('onFailure: has an effect in doubt');
+  const finish = () => {
+    const plan = job.script.onFailure;
+    if (plan === 'returns' || (plan === 'throws once' && job.failureCalls.length > 1)) return;
+    world.count(`onFailure: ${plan}`);
+    // With a backoff, using up all the attempts would take minutes.
+    const givesUp = plan === 'keeps throwing' && host.settings.backoff > 0;
+    throw new (givesUp ? NonRetryableError : Error)('onFailure failed.');
+  };
+  const written = world.write(tx, { kind: 'failure', label, job, call }, undefined);
+  return written instanceof Promise ? written.then(finish) : finish();
 }
 
 class Handler {
@@ -91,6 +130,7 @@ class Handler {
       began,
       number: running.attempt,
       settings: host.settings,
+      process: host.process,
       newEffects: [],
     };
     job.attempts.push(this.#attempt);
@@ -99,7 +139,10 @@ class Handler {
   async run(): Promise<string> {
     const { script } = this.#job;
     const { signal, checkpoint } = this.#running;
+    const noteStop = () => (this.#attempt.stopped ??= this.#world.history.now());
+    if (signal.aborted) noteStop();
     signal.addEventListener('abort', () => {
+      noteStop();
       if (HoldfastError.is(signal.reason, 'deadline-exceeded'))
         this.#noteError('other', 'times out');
     });
@@ -114,6 +157,8 @@ class Handler {
     } catch (error) {
       if (!signal.aborted) this.#noteError('other', 'fails');
       throw error;
+    } finally {
+      noteStop();
     }
   }
 
@@ -128,7 +173,10 @@ class Handler {
     }
     if (!this.#world.isFirstTime(`${this.#job.label} reaches ${at}`)) return;
     if (step === 'throw') throw this.#noteError('planned', 'throws');
-    if (step === 'give up') throw this.#noteError('fatal', 'gives up');
+    if (step === 'give up') {
+      this.#world.failureListeners.shift()?.(this.#job, this.#host);
+      throw this.#noteError('fatal', 'gives up');
+    }
     if (this.#host.settings.atMostOnce || running.signal.aborted) return;
     const now = this.#world.history.note(`    ${this.#attempt.label} snoozes`);
     this.#attempt.snoozedUntil = Math.floor(now) + SNOOZE_MS;
@@ -174,7 +222,7 @@ class Handler {
   #noteError(kind: NonNullable<Attempt['error']>['kind'], verb: string): Error {
     if (!this.#attempt.error) {
       this.#attempt.error = {
-        kind,
+        kind: this.#running.signal.aborted ? 'other' : kind,
         at: this.#world.history.note(`    ${this.#attempt.label} ${verb}`),
       };
       this.#world.count(`handler: ${verb}`);
@@ -206,13 +254,14 @@ export function addResponse({ history }: World, effect: Effect): string {
 export function describeEffect(world: World, { process }: Host, effect: Effect) {
   const { history } = world;
   const request = async ({ idempotencyKey: key }: EffectCall<null>): Promise<string> => {
-    const reply = effect.requests.length === 0 ? effect.reply : 'responds';
+    const isScripted = effect.requests.length < (effect.reply === 'is down' ? OUTAGE_REQUESTS : 1);
+    const reply = isScripted ? effect.reply : 'responds';
     const at = history.note(`    the provider gets ${effect.id} and ${reply}`);
     effect.requests.push({ at, key, isDeclined: reply === 'declines' });
     world.count(`provider: ${reply}`);
     await process.sleep(reply === 'responds late' ? 3 * EFFECT_TIMEOUT_MS : 5);
-    if (reply === 'declines' || reply === 'fails')
-      throw new Error(reply === 'fails' ? 'failed' : 'declined');
+    if (reply === 'declines') throw new Error('declined');
+    if (reply === 'fails' || reply === 'is down') throw new Error('failed');
     return addResponse(world, effect);
   };
   const recover = () => {
@@ -238,15 +287,21 @@ export function describeEffect(world: World, { process }: Host, effect: Effect) 
   return { request, options };
 }
 
-/** Every other run fails once. A run that commits also enqueues a job, which fails until it's retried. */
+/** Every other run throws once, and some of those give up. A run that commits also enqueues a job, which fails until it's retried. */
 function startSchedule(world: World, host: Host, types: Replica['types']): DatabaseSchedule {
   const { history } = world;
   const run = (tx: unknown, { id, scheduledAt }: { id: string; scheduledAt: Date }) => {
-    if (world.isFirstTime(`run ${id}`) && world.simulation.random.chance(0.5))
-      throw new Error('The run failed.');
+    const { random } = world.simulation;
+    if (world.isFirstTime(`run ${id}`) && random.chance(0.5))
+      throw new (random.chance(0.4) ? NonRetryableError : Error)('The run failed.');
     const label = `the run for ${id}`;
     const write: Write = { kind: 'run', label, id, scheduledAt: scheduledAt.getTime() - START_MS };
-    const script = { steps: ['give up'], end: 'complete', startsOver: false } as const;
+    const script = {
+      steps: ['give up'],
+      end: 'complete',
+      startsOver: false,
+      onFailure: 'returns',
+    } as const;
     const job = world.addJob({ name: 'task', orderingKey: 'a', script, run: id });
     job.enqueues.push({
       began: history.now(),
@@ -264,5 +319,13 @@ function startSchedule(world: World, host: Host, types: Replica['types']): Datab
     const finish = () => world.write(tx, write, label);
     return enqueued instanceof Promise ? enqueued.then(finish) : finish();
   };
-  return host.holdfast.schedule(SCHEDULE, '0 * * * *', run, { historyMax: 2 });
+  const onFailure = (tx: unknown, { id }: { id: string }) => {
+    world.count('onFailure: is called for a scheduled run');
+    return world.write(tx, { kind: 'run failure', label: `onFailure for ${id}`, id }, undefined);
+  };
+  return host.holdfast.schedule(SCHEDULE, '0 * * * *', run, {
+    historyMax: 2,
+    worker: host.isWorker,
+    ...(host.settings.hasOnFailure && { onFailure }),
+  });
 }

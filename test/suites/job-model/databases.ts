@@ -8,6 +8,8 @@ export interface Database {
   readonly client: DatabaseClient;
   /** True if an open transaction blocks every other write. */
   readonly hasOneWriter: boolean;
+  /** Makes a transaction that has only written so far take its snapshot, if its isolation level has one. */
+  takeSnapshot(tx: unknown): unknown;
   clear(): Promise<unknown>;
   close(): Promise<unknown>;
 }
@@ -57,6 +59,7 @@ export async function startDatabase(name: DatabaseName): Promise<Database> {
     server,
     client,
     hasOneWriter: name === 'sqlite',
+    takeSnapshot: (tx) => name === 'mysql' && client.raw(tx, 'select count(*) from sales'),
     clear: () =>
       client.transact(async (tx) => {
         for (const table of ['sales', ...TABLES.map((one) => `holdfast_${one}`)])

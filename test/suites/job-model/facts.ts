@@ -2,10 +2,33 @@
  * What a history proves about a job. Calls overlap and responses get lost, so some facts are only
  * bounds: `may…` means that the history doesn't rule it out.
  */
-import type { Call, History, Job, JobWrite, Operation, Write } from './history.ts';
+import type {
+  Enqueue,
+  History,
+  Job,
+  JobWrite,
+  Operation,
+  Settings,
+  Status,
+  Write,
+} from './history.ts';
 
 export type Commit<W = JobWrite> = Write & W & { readonly committed: number };
 
+/** Something happened at an unknown moment between these times. */
+export interface Period {
+  readonly began: number;
+  readonly ended: number;
+}
+
+/** Each check yields a sentence for every violation that it finds. */
+export type Promises = Record<string, (history: History) => Iterable<string>>;
+
+/** A job or its `onFailure` handler fails after this many crashes without progress. */
+export const CRASHES_MAX = 5;
+/** Without faults, a few round trips take less than this, even if the simulation hops ahead in between. */
+export const ROUND_TRIPS_MS = 2_500;
+const DEFAULT_RETRIES = 3;
 /** How long a fault's consequences can take to show, counted from its end. */
 const AFTERMATH_MS = 5_000;
 
@@ -23,6 +46,41 @@ export function commitsOf(history: History, job: Job): Commit[] {
 
 export function completionsOf(history: History, job: Job): Commit[] {
   return commitsOf(history, job).filter(({ to }) => to === 'completed');
+}
+
+export function failureCommitsOf(history: History, job: Job): Commit<{ kind: 'failure' }>[] {
+  return listCommits(history, 'failure').filter((commit) => commit.job === job);
+}
+
+/** The commits of the job's handler and of its `onFailure`, in order. */
+export function allCommitsOf(history: History, job: Job): Commit<unknown>[] {
+  const commits = [...commitsOf(history, job), ...failureCommitsOf(history, job)];
+  return commits.sort((a, b) => a.committed - b.committed);
+}
+
+/** What `get` and `list` said about the job. An ID only identifies a job if no other job has used that ID. */
+export function sightingsOf(history: History, job: Job): (Period & Status)[] {
+  if (history.jobs.some((other) => other !== job && other.id === job.id)) return [];
+  return [
+    ...job.reports.flatMap(({ began, ended, value }) => (value ? { ...value, began, ended } : [])),
+    ...history.listings.flatMap(({ began, ended, items }) =>
+      items.filter(({ id }) => id === job.id).map((item) => ({ ...item, began, ended })),
+    ),
+  ];
+}
+
+export function retriesOf({ retries }: Settings): number {
+  return retries ?? DEFAULT_RETRIES;
+}
+
+/** Matches the operations that may have taken effect during this period. */
+export function overlaps(from: number, until: number): (operation: Operation) => boolean {
+  return ({ call }) => call.began < until && call.ended > from;
+}
+
+/** Whether an operator may have made the job run again during this period. */
+export function mayBeRetried(history: History, job: Job, { began, ended }: Period): boolean {
+  return operationsOn(history, job, 'retry', 'restart', 'retryFailed').some(overlaps(began, ended));
 }
 
 export function operationsOn(
@@ -57,13 +115,17 @@ export function cancelsOf(history: History, job: Job): Operation[] {
 }
 
 /** The calls that may have stored the job. */
-export function creatorsOf(job: Job): Call[] {
-  return job.enqueues.filter(({ status, created }) => status !== 'rejected' && created !== false);
+export function creatorsOf(job: Job): Enqueue[] {
+  return job.enqueues.filter(
+    (call) => call.status !== 'rejected' && call.created !== false && !job.duplicates.has(call),
+  );
 }
 
 /** By when the job was certainly stored. */
 export function findStoredBy(job: Job): number {
-  const stored = job.enqueues.filter(({ created }) => created).map(({ ended }) => ended);
+  const stored = creatorsOf(job)
+    .filter(({ created }) => created)
+    .map(({ ended }) => ended);
   return Math.min(...stored, ...job.attempts.map(({ began }) => began));
 }
 
@@ -73,6 +135,14 @@ export function twinsOf(history: History, job: Job): Job[] {
   return history.jobs.filter(
     (other) =>
       other !== job && other.payload === job.payload && other.orderingKey === job.orderingKey,
+  );
+}
+
+/** The other jobs that have this job's unique key. */
+export function rivalsOf(history: History, job: Job): Job[] {
+  if (job.uniqueKey === undefined) return [];
+  return history.jobs.filter(
+    (other) => other !== job && other.name === job.name && other.uniqueKey === job.uniqueKey,
   );
 }
 
@@ -108,6 +178,7 @@ export function isAhead(history: History, job: Job, other: Job): boolean {
   if (job.delay !== undefined || job.runAt !== undefined) return due < otherCall.began;
   if (call.began !== otherCall.began) return stored < otherCall.began;
   // They're from one `enqueueMany` call.
+  if (job.duplicates.has(call)) return false;
   return call.status === 'resolved' && history.jobs.indexOf(job) < history.jobs.indexOf(other);
 }
 
@@ -136,6 +207,6 @@ export function mayHaveFailed(history: History, job: Job, time: number): boolean
     if (!error || error.at > time) return false;
     const since = Math.max(0, ...progress.filter((at) => at < error.at));
     const count = errors.filter((at) => at > since && at <= error.at).length;
-    return error.kind === 'fatal' || count > settings.retries;
+    return error.kind === 'fatal' || count > retriesOf(settings);
   });
 }

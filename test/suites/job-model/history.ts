@@ -9,20 +9,28 @@
 /** The options that a process was deployed with. Durations are in milliseconds. */
 export interface Settings {
   readonly retention: number;
-  readonly retries: number;
+  /** Undefined leaves the option out. */
+  readonly retries: number | undefined;
   readonly backoff: number;
   readonly concurrency: number;
   readonly timeout: number | undefined;
   readonly atMostOnce: boolean;
   /** Only applies to `sync` jobs. */
   readonly coalesce: boolean;
+  readonly hasOnFailure: boolean;
+  /** How many of the two workers run in the background. The rest have `worker: false`. */
+  readonly backgroundWorkers: number;
 }
 
 /** A call takes effect sometime between `began` and `ended`. If its outcome is unknown, that could be any time later. */
 export interface Call<T = unknown> {
   readonly began: number;
   readonly settings: Settings;
+  /** Identifies the process that made the call. */
+  readonly process?: object;
   ended: number;
+  /** When the call settled, even if its outcome is unknown. */
+  returned?: number;
   status: 'pending' | 'resolved' | 'rejected' | 'unknown';
   value?: T;
   /** The error's code, or its message if it doesn't have one. */
@@ -30,12 +38,12 @@ export interface Call<T = unknown> {
 }
 
 type EffectStyle = 'plain' | 'idempotent' | 'recover';
-type Reply = 'responds' | 'declines' | 'fails' | 'responds late';
+type Reply = 'responds' | 'declines' | 'fails' | 'responds late' | 'is down';
 
 export interface EffectPlan {
   readonly style: EffectStyle;
   readonly hasStore: boolean;
-  /** What the provider does with the first request. It responds to all the others. */
+  /** What the provider does with the first request. It responds to all the others, unless it's down for the first few. */
   readonly reply: Reply;
 }
 
@@ -48,6 +56,8 @@ export interface Script {
   readonly end: 'complete' | 'return' | 'always throw';
   /** Whether each attempt ignores the job's checkpoint. */
   readonly startsOver: boolean;
+  /** What `onFailure` does after its write. */
+  readonly onFailure: 'returns' | 'throws once' | 'keeps throwing';
 }
 
 export interface Enqueue extends Call {
@@ -63,6 +73,7 @@ export interface Job {
   id: string | undefined;
   readonly payload: string;
   readonly orderingKey?: string | undefined;
+  readonly uniqueKey?: string | undefined;
   readonly delay?: number | undefined;
   readonly runAt?: number | undefined;
   readonly script: Script;
@@ -71,8 +82,17 @@ export interface Job {
   readonly enqueues: Enqueue[];
   /** The `enqueueAndWait` calls, which are in `enqueues` too. */
   readonly waits: Call[];
+  /** The calls in `enqueues` that returned another job's ID, and that ID. */
+  readonly duplicates: Map<Call, string>;
   readonly attempts: Attempt[];
+  readonly failureCalls: FailureCall[];
   readonly reports: Report[];
+}
+
+/** One call to a job's `onFailure` handler. */
+export interface FailureCall {
+  readonly at: number;
+  readonly effectsInDoubt: readonly string[];
 }
 
 export interface Attempt {
@@ -80,6 +100,9 @@ export interface Attempt {
   readonly number: number;
   readonly began: number;
   readonly settings: Settings;
+  readonly process: object;
+  /** When the handler returned or threw, or its signal aborted. */
+  stopped?: number;
   /** When the handler returned or called `complete`. */
   finished?: number;
   /** When the handler threw or timed out. Only a `planned` error is sure to come from the script. */
@@ -91,20 +114,36 @@ export interface Attempt {
   hasUsedEffect?: boolean;
 }
 
+/** What both `jobs.get` and `jobs.list` say about a job. */
+export interface Status {
+  readonly state: string;
+  readonly failureHandler: string | undefined;
+  readonly effect: string | undefined;
+}
+
+export interface Listed extends Status {
+  readonly name: string;
+  readonly id: string;
+  readonly uniqueKey: string | undefined;
+  readonly dueAtMs: number | undefined;
+}
+
 /** What `jobs.get` said about a job's ID. */
 type Report = Call<
-  | {
-      readonly state: string;
+  | (Status & {
+      readonly payload: unknown;
       readonly attempts: number;
       readonly result: unknown;
       readonly coalescedInto: string | undefined;
-    }
+    })
   | undefined
 >;
 
 /** A row that user code wrote through `tx`. */
 export type Write = { committed?: number; isAcknowledged?: boolean; readonly label: string } & (
   | JobWrite
+  | { readonly kind: 'failure'; readonly job: Job; readonly call: FailureCall }
+  | { readonly kind: 'run failure'; readonly id: string }
   | { readonly kind: 'store'; readonly effect: Effect; readonly response: unknown }
   | { readonly kind: 'key'; readonly key: string; readonly call: Call }
   | { readonly kind: 'run'; readonly id: string; readonly scheduledAt: number }
@@ -153,15 +192,39 @@ export interface Operation {
   readonly listed?: { readonly began: number; readonly ids: readonly string[] };
 }
 
+export interface DueRun {
+  readonly call: Call<{ readonly hasTimedOut: boolean }>;
+  readonly timeoutMs: number;
+  /** Whether the process also runs jobs in the background. */
+  readonly isWorker: boolean;
+}
+
+export interface Trouble {
+  readonly from: number;
+  until: number;
+  /** Whether it stopped a process from running. */
+  readonly isPause?: boolean;
+}
+
 export class History {
+  /** The settings of every process that has handlers. */
+  readonly deployments: Settings[] = [];
   readonly jobs: Job[] = [];
   readonly effects: Effect[] = [];
   readonly operations: Operation[] = [];
   readonly keyCalls: { readonly key: string; readonly call: Call }[] = [];
   readonly calls: (Call & { readonly label: string })[] = [];
+  /** The `runDueJobs` calls. */
+  readonly dueRuns: DueRun[] = [];
+  /** The `jobs.list` calls. Each one shows all jobs at one moment. */
+  readonly listings: {
+    readonly began: number;
+    readonly ended: number;
+    readonly items: readonly Listed[];
+  }[] = [];
   readonly writes: Write[] = [];
   /** The periods in which a fault, a deployment, or a pause may have interrupted something. */
-  readonly troubles: { readonly from: number; until: number }[] = [];
+  readonly troubles: Trouble[] = [];
   /** The same events as text, for people. */
   readonly lines: string[] = [];
   /** The IDs of the jobs that were listed as failed once everything had settled. */

@@ -12,6 +12,7 @@ export interface JobInput {
   /** Jobs of the `sync` type can be coalesced if they have the same one of these payloads. */
   readonly sync: 'p' | 'q' | undefined;
   readonly orderingKey: string | undefined;
+  readonly uniqueKey: string | undefined;
   readonly when: { readonly delay: number } | { readonly runAt: number } | undefined;
   readonly script: Script;
 }
@@ -29,31 +30,41 @@ export function chance(percent: number): fc.Arbitrary<boolean> {
   return sometimes(percent, fc.constant(true)).map(Boolean);
 }
 
-export const settings: fc.Arbitrary<Settings> = fc.record({
-  retention: fc.constantFrom(MONTH_MS, 0, 0, 1_000, HOUR_MS),
-  retries: fc.constantFrom(0, 1, 3),
-  backoff: fc.constantFrom(200, 0, 1_000),
-  concurrency: fc.constantFrom(5, 1, 2),
-  timeout: sometimes(10, fc.constant(2_000)),
-  atMostOnce: chance(15),
-  coalesce: chance(85),
-});
+export function settings(mix: Mix): fc.Arbitrary<Settings> {
+  return fc.record({
+    retention: fc.constantFrom(MONTH_MS, 0, 0, 1_000, HOUR_MS),
+    retries: fc.constantFrom(0, 1, undefined),
+    backoff: fc.constantFrom(200, 0, 1_000),
+    concurrency: fc.constantFrom(5, 1, 2),
+    timeout: sometimes(10, fc.constant(2_000)),
+    atMostOnce: chance(mix.atMostOnce),
+    coalesce: chance(85),
+    hasOnFailure: chance(mix.onFailure),
+    backgroundWorkers: sometimes(mix.workerFalse, fc.constantFrom(0, 0, 1)).map(
+      (count) => count ?? 2,
+    ),
+  });
+}
 
 export const effectPlan: fc.Arbitrary<EffectPlan> = fc.record({
   style: fc.constantFrom('plain', 'plain', 'idempotent', 'recover'),
   hasStore: fc.boolean(),
-  reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late'),
+  reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late', 'is down'),
 });
 
-/** How likely a new job is to have each feature, and an action to meet a slow network, in percent. */
+/** How likely a new job or a deployment is to have each feature, and an action to meet a slow network, in percent. */
 export interface Mix {
   readonly slowNetwork: number;
   readonly orderingKey: number;
+  readonly uniqueKey: number;
   readonly sharedId: number;
   readonly sync: number;
   readonly effect: number;
   readonly giveUp: number;
   readonly startsOver: number;
+  readonly atMostOnce: number;
+  readonly onFailure: number;
+  readonly workerFalse: number;
 }
 
 export function job(mix: Mix): fc.Arbitrary<JobInput> {
@@ -75,11 +86,19 @@ export function job(mix: Mix): fc.Arbitrary<JobInput> {
     ),
     sync: sometimes(mix.sync, fc.constantFrom('p', 'p', 'p', 'q')),
     orderingKey: sometimes(mix.orderingKey, fc.constantFrom('a', 'a', 'b')),
+    uniqueKey: sometimes(mix.uniqueKey, fc.constantFrom('u', 'u', 'v')),
     when: sometimes(12, fc.oneof(fc.record({ delay: ms }), fc.record({ runAt: ms }))),
     script: fc.record({
       steps: fc.array(step, { maxLength: 4 }),
       end: fc.constantFrom(...Array(5).fill('complete'), 'return', 'always throw'),
       startsOver: chance(mix.startsOver),
+      onFailure: fc.constantFrom(
+        ...Array(6).fill('returns'),
+        'throws once',
+        'throws once',
+        'throws once',
+        'keeps throwing',
+      ),
     }),
   });
 }

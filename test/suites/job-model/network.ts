@@ -24,14 +24,23 @@ interface Message<T> {
 const WRITES: readonly string[] = ['insert', 'put', 'update', 'delete'];
 
 export class Network {
-  /** Processes that are still starting. They talk to the database directly. */
-  readonly starting: Set<Process> = new Set();
+  readonly #bypassing = new Set<Process>();
   readonly #simulation: Simulation;
   readonly #afterTransaction: () => Promise<void>;
 
   constructor(simulation: Simulation, afterTransaction: () => Promise<void>) {
     this.#simulation = simulation;
     this.#afterTransaction = afterTransaction;
+  }
+
+  /** Lets a process talk to the database directly, for a task that has to finish while no events run. */
+  async bypass<T>(process: Process, task: () => Promise<T>): Promise<T> {
+    this.#bypassing.add(process);
+    try {
+      return await task();
+    } finally {
+      this.#bypassing.delete(process);
+    }
   }
 
   /** Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes this. */
@@ -52,7 +61,7 @@ export class Network {
     };
     Transaction.prototype.run = function (this: Transaction, body, keys) {
       const { clock } = this.plan;
-      if (!(clock instanceof Process) || network.starting.has(clock))
+      if (!(clock instanceof Process) || network.#bypassing.has(clock))
         return run.call(this, body, keys) as never;
       let hasArrived = false;
       const perform = async (isLost: boolean) => {
@@ -143,7 +152,7 @@ export class Network {
 
   /** Schedules a request, which then schedules its response. */
   #send<T>(process: Process, { kind, isPartial, perform }: Message<T>): Promise<T> {
-    if (this.starting.has(process)) return perform(false);
+    if (this.#bypassing.has(process)) return perform(false);
     const isWrite = kind === 'write' || kind === 'transaction';
     const harmlessFor = kind === 'read' || kind === 'renewal' ? process : undefined;
     const schedule = (owner: Process | undefined, run: () => unknown): void => {

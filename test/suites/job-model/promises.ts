@@ -1,8 +1,12 @@
 /**
  * The model: the promises in docs/guarantees.md, written as checks on a history. Each one yields a
- * sentence for every violation that it finds. Nothing here imports the implementation.
+ * sentence for every violation that it finds. The checks for `onFailure`, unique keys, and
+ * `runDueJobs` have their own files. Nothing here imports the implementation.
  */
+import { DUE_JOB_PROMISES } from './due-job-promises.ts';
 import {
+  allCommitsOf,
+  CRASHES_MAX,
   cancelsOf,
   commitsOf,
   completionsOf,
@@ -18,9 +22,16 @@ import {
   mayBeRecreated,
   mayHaveFailed,
   operationsOn,
+  overlaps,
+  type Promises,
+  retriesOf,
+  rivalsOf,
+  sightingsOf,
   twinsOf,
 } from './facts.ts';
+import { FAILURE_PROMISES } from './failure-promises.ts';
 import type { Call, Effect, History, Job, Operation } from './history.ts';
+import { UNIQUE_KEY_PROMISES } from './unique-key-promises.ts';
 
 export interface Violation {
   readonly promise: string;
@@ -28,15 +39,17 @@ export interface Violation {
 }
 
 export const IDEMPOTENT_FOR_MS = 3_600_000;
-/** A job fails after this many crashes without progress. */
-const CRASHES_MAX = 5;
 /** The errors that a call may throw even if nothing is wrong with the processes or the network. */
 const ORDINARY_ERRORS = [
   ...['idempotency-conflict', 'conflict', 'not-found', 'job-failed', 'cancelled', 'in-doubt'],
   ...['declined', 'rolled back'],
 ];
 
-const PROMISES: Record<string, (history: History) => Iterable<string>> = {
+const PROMISES: Promises = {
+  ...FAILURE_PROMISES,
+  ...UNIQUE_KEY_PROMISES,
+  ...DUE_JOB_PROMISES,
+
   *'a job completes at most once for each accepted enqueue'(history) {
     for (const job of history.jobs) {
       const accepted = mayBeRecreated(history, job) ? creatorsOf(job).length : 1;
@@ -48,7 +61,7 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
 
   *'an ID is deduplicated for as long as it is retained'(history) {
     for (const job of history.jobs) {
-      const created = job.enqueues.filter((call) => call.created);
+      const created = creatorsOf(job).filter((call) => call.created);
       if (created.length > 1 && !mayBeRecreated(history, job))
         yield `${job.label} was created twice`;
       for (const other of history.jobs) {
@@ -72,6 +85,35 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
         const { retention } = completion.attempt.settings;
         const longest = Math.max(retention, ...job.enqueues.map((one) => one.settings.retention));
         if (began > completion.committed + longest + 1) yield `${job.label} outlived its retention`;
+      }
+    }
+  },
+
+  *'a job keeps its payload, even after it has finished'(history) {
+    for (const job of history.jobs)
+      for (const { value } of job.reports) {
+        // A job that was skipped for its unique key was never stored with a payload.
+        if (
+          !value ||
+          (value.state === 'skipped' &&
+            value.payload === undefined &&
+            history.jobs.some((one) => one.id === job.id && one.uniqueKey))
+        )
+          continue;
+        if (!history.jobs.some(({ id, payload }) => id === job.id && payload === value.payload))
+          yield `${job.label} is ${value.state} with the payload ${value.payload}`;
+      }
+  },
+
+  *'a process runs at most `concurrency` handlers of a type at once'(history) {
+    for (const name of new Set(history.jobs.map((job) => job.name))) {
+      const attempts = history.jobs.flatMap((job) => (job.name === name ? job.attempts : []));
+      for (const { process, began, settings, label } of attempts) {
+        const running = attempts.filter(
+          (one) =>
+            one.process === process && one.began <= began && (one.stopped ?? Infinity) > began,
+        );
+        if (running.length > settings.concurrency) yield `${label} started without a free slot`;
       }
     }
   },
@@ -113,8 +155,8 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
 
   *'jobs with the same key run one at a time'(history) {
     for (const [job, other] of listPairs(history)) {
-      const commits = commitsOf(history, job);
-      for (const { committed, label } of commitsOf(history, other)) {
+      const commits = allCommitsOf(history, job);
+      for (const { committed, label } of allCommitsOf(history, other)) {
         const before = commits.findLast((commit) => commit.committed < committed);
         const after = commits.find((commit) => commit.committed > committed);
         if (!before || !after) continue;
@@ -137,6 +179,8 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
     for (const pair of listPairs(history)) {
       if (!isAhead(history, ...pair)) continue;
       const [older, newer] = pair;
+      // A bulk retry skips a job whose unique key is taken.
+      if (rivalsOf(history, older).length > 0) continue;
       const retries = pair.flatMap((job) => explicitRetriesOf(history, job));
       for (const { listed, call } of retries) {
         if (!listed || !pair.every((job) => isListed(history, job, listed.ids))) continue;
@@ -176,7 +220,12 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
     for (const job of listSingleRuns(history))
       for (const { value } of job.reports) {
         if (value?.state !== 'skipped') continue;
-        if (!listAbsorbers(history, job).some(({ id }) => id === value.coalescedInto))
+        // After a lost request, a call that finds its unique key taken leaves a skipped job behind.
+        const sharers = history.jobs.filter(({ id }) => id === job.id);
+        const rivals = sharers.flatMap((one) => rivalsOf(history, one));
+        if (
+          ![...listAbsorbers(history, job), ...rivals].some(({ id }) => id === value.coalescedInto)
+        )
           yield `${job.label} was merged into ${value.coalescedInto}, which may miss its change`;
       }
   },
@@ -195,7 +244,8 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
         // A fault can keep an error from being recorded.
         if (!isRetried && error && error.kind !== 'other' && isCalm(history, began, next.began))
           errors += error.kind === 'fatal' ? Infinity : 1;
-        if (errors > settings.retries && error) yield `${next.label} started with no retries left`;
+        if (errors > retriesOf(settings) && error)
+          yield `${next.label} started with no retries left`;
         since = began;
       }
     }
@@ -215,6 +265,24 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
     }
   },
 
+  *'default retries continue while a provider deduplicates an unanswered call'(history) {
+    if (history.deployments.some((one) => one.retries !== undefined || one.atMostOnce)) return;
+    for (const { id, job, style, requests } of history.effects) {
+      if (!job || style !== 'idempotent' || mayBeRecreated(history, job)) continue;
+      if (operationsOn(history, job, 'resolve', 'abandon').length > 0) continue;
+      for (const { state, effect, ended } of sightingsOf(history, job)) {
+        const isOpen = requests[0] && ended < requests[0].at + IDEMPOTENT_FOR_MS / 2;
+        if (
+          state === 'in-doubt' &&
+          effect === id &&
+          isOpen &&
+          isCalm(history, job.enqueues[0]!.began, ended)
+        )
+          yield `${job.label} is in doubt, although ${id} can be called again`;
+      }
+    }
+  },
+
   *'an atMostOnce job only starts again by force'(history) {
     for (const job of listSingleRuns(history)) {
       const last = Math.max(...job.attempts.map(({ number }) => number));
@@ -226,15 +294,25 @@ const PROMISES: Record<string, (history: History) => Iterable<string>> = {
 
   *"a waiter gets its own job's outcome"(history) {
     for (const job of history.jobs) {
-      const sources = [job, ...listAbsorbers(history, job)];
+      // A job that had already completed can't have had the unique key.
+      const rivals = rivalsOf(history, job).filter(
+        (rival) =>
+          mayBeRecreated(history, rival) ||
+          completionsOf(history, rival).every(
+            ({ committed }) => committed > job.enqueues[0]!.began,
+          ),
+      );
+      const sources = [job, ...rivals].flatMap((one) => [one, ...listAbsorbers(history, one)]);
       const results = job.waits.filter(({ status }) => status === 'resolved');
-      if (!mayBeRecreated(history, job) && new Set(results.map(({ value }) => value)).size > 1)
+      const isOneRun = rivals.length === 0 && !mayBeRecreated(history, job);
+      if (isOneRun && new Set(results.map(({ value }) => value)).size > 1)
         yield `the waiters for ${job.label} got different results`;
       for (const { value } of results)
         if (!sources.some((source) => listResults(history, source).includes(value)))
           yield `a waiter for ${job.label} got ${value}`;
       for (const { code, began } of job.waits) {
-        const isCalmSince = isCalm(history, Math.min(began, job.enqueues[0]!.began), Infinity);
+        const since = Math.min(began, ...[job, ...rivals].map((one) => one.enqueues[0]!.began));
+        const isCalmSince = isCalm(history, since, Infinity);
         const isWrong =
           (code === 'cancelled' && sources.every((one) => cancelsOf(history, one).length === 0)) ||
           (code === 'job-failed' &&
@@ -366,13 +444,8 @@ function findCommitAfter(
   since: number,
 ): number | undefined {
   const findNext = (one: Job, time: number) =>
-    commitsOf(history, one).find(({ committed }) => committed > time)?.committed;
+    allCommitsOf(history, one).find(({ committed }) => committed > time)?.committed;
   return findNext(job, findNext(other, since) ?? Infinity);
-}
-
-/** Matches the operations that may have taken effect during this period. */
-function overlaps(from: number, until: number): (operation: Operation) => boolean {
-  return ({ call }) => call.began < until && call.ended > from;
 }
 
 /** A listed ID only identifies a job if no other job has used that ID. */

@@ -6,14 +6,16 @@ import {
   type Context,
   get,
   letTimePass,
+  list,
   resolveEffect,
   resume,
+  runDueJobs,
   skipAhead,
   type Topic,
 } from './actions.ts';
 import { SCHEDULE, startReplica } from './application.ts';
 import type { Database } from './databases.ts';
-import type { Settings } from './history.ts';
+import type { Listed, Settings } from './history.ts';
 import * as inputs from './inputs.ts';
 import { LongList } from './long-list.ts';
 import { findViolation, type Violation } from './promises.ts';
@@ -46,20 +48,25 @@ export interface Outcome {
 const USUAL: inputs.Mix = {
   slowNetwork: 5,
   orderingKey: 50,
+  uniqueKey: 10,
   sharedId: 15,
   sync: 20,
   effect: 15,
   giveUp: 10,
   startsOver: 25,
+  atMostOnce: 15,
+  onFailure: 50,
+  workerFalse: 0,
 };
 const ONLY_RETRIES = { effect: 0, wait: 0, operate: 0, fault: 0 };
-const FAILING_IN_LINE = { orderingKey: 95, sync: 0, effect: 0, giveUp: 50 };
+const FAILING_IN_LINE = { orderingKey: 95, uniqueKey: 0, sync: 0, effect: 0, giveUp: 50 };
+const ON_DEMAND = { workerFalse: 90, giveUp: 25, atMostOnce: 25 };
 /**
  * If every sequence had a bit of everything, few would get deep into anything. So each sequence has
  * a theme, which multiplies the weights of some topics and changes the mix of jobs.
  */
 const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.Mix> })[] = [
-  {},
+  { failure: 1 },
   { fault: 0, time: 0, mix: { slowNetwork: 0, startsOver: 60 } },
   { schedule: 3, effect: 0 },
   { ...ONLY_RETRIES, retryFailed: 2, includeOrdered: 0, mix: FAILING_IN_LINE },
@@ -73,6 +80,26 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
   { effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
   { effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
   { enqueue: 0, operate: 0, retryFailed: 0, includeOrdered: 0, effect: 3, fault: 2 },
+  { effect: 0, failure: 4, fault: 3, mix: { onFailure: 90, giveUp: 70, atMostOnce: 40 } },
+  {
+    effect: 0,
+    operate: 2,
+    retryFailed: 2,
+    look: 3,
+    fault: 2,
+    mix: { uniqueKey: 85, orderingKey: 30, giveUp: 50 },
+  },
+  {
+    effect: 0,
+    operate: 3,
+    retryFailed: 3,
+    look: 3,
+    fault: 0,
+    time: 0,
+    mix: { uniqueKey: 85, orderingKey: 30, giveUp: 80, sync: 5 },
+  },
+  { effect: 0, wait: 0, runDueJobs: 14, failure: 1, fault: 2, mix: ON_DEMAND },
+  { runDueJobs: 14, schedule: 1, mix: { ...ON_DEMAND, effect: 30 } },
 ];
 const STEPS = 64;
 const SLOW_MS = 4_000;
@@ -82,26 +109,26 @@ const UNDERWAY_MS_MAX = 8_000;
 const ROUNDS_MAX = 150;
 const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
 
-export const sequences: fc.Arbitrary<Sequence> = fc.record({
-  steps: fc.oneof(
-    ...THEMES.map((theme) => {
-      const mix = { ...USUAL, ...theme.mix };
-      const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
-        weight: weight * ({ schedule: 0, ...theme }[topic] ?? 1),
-        arbitrary: fc.record({
-          action: fc.constant(name),
-          on: fc.constantFrom(...REPLICA_NAMES),
-          input: input(mix),
-          isSlow: inputs.chance(mix.slowNetwork),
-          gapMs: fc.constantFrom(1_200, 200, 100, 50, 20, 20, 5, 0),
-          seed: fc.noShrink(fc.nat()),
-        }),
-      }));
-      return new LongList(fc.oneof(...steps), STEPS);
-    }),
-  ),
-  settings: inputs.settings,
-});
+export const sequences: fc.Arbitrary<Sequence> = fc.oneof(
+  ...THEMES.map((theme) => {
+    const mix = { ...USUAL, ...theme.mix };
+    const steps = Object.entries(ACTIONS).map(([name, { topic, weight, input }]) => ({
+      weight: weight * ({ schedule: 0, failure: 0, ...theme }[topic] ?? 1),
+      arbitrary: fc.record({
+        action: fc.constant(name),
+        on: fc.constantFrom(...REPLICA_NAMES),
+        input: input(mix),
+        isSlow: inputs.chance(mix.slowNetwork),
+        gapMs: fc.constantFrom(1_200, 200, 100, 50, 20, 20, 5, 0),
+        seed: fc.noShrink(fc.nat()),
+      }),
+    }));
+    return fc.record({
+      steps: new LongList(fc.oneof(...steps), STEPS),
+      settings: inputs.settings(mix),
+    });
+  }),
+);
 
 export async function runSequence(
   database: Database,
@@ -152,7 +179,7 @@ async function settle(world: World): Promise<Violation | undefined> {
     const violation = round % 8 === 0 ? findViolation(history) : undefined;
     if (violation) return violation;
     const calls = [...world.pending].filter(([, process]) => process.frozenUntilMs < Infinity);
-    const jobs = (await finish(world, context.replica.holdfast.jobs.list({ limit: 500 }))).items;
+    const jobs = await finish(world, list(context));
     const open = jobs.filter(({ state }) => UNSETTLED.includes(state));
     stuck = [
       ...calls.map(([{ label }]) => label),
@@ -168,6 +195,7 @@ async function settle(world: World): Promise<Violation | undefined> {
 async function stopFaults(world: World): Promise<void> {
   const processes = world.everStarted.map(({ process }) => process);
   await world.simulation.run(250);
+  world.failureListeners.length = 0;
   for (const process of processes) process.traps = [];
   await restartCrashed(world);
   // During a long freeze, the other replicas should get to prune what the frozen one is waiting for.
@@ -188,15 +216,7 @@ async function stopFaults(world: World): Promise<void> {
   }
 }
 
-type Listed = {
-  readonly name: string;
-  readonly id: string;
-  readonly state: string;
-  readonly effect: string | undefined;
-  readonly dueAtMs: number | undefined;
-};
-
-/** Does what the open jobs are waiting for: it resumes their schedule, resolves their effects, and lets time pass. */
+/** Does what the open jobs are waiting for: it resumes their schedule, resolves their effects, calls `runDueJobs`, and lets time pass. */
 async function help(context: Context, open: readonly Listed[]): Promise<void> {
   const { world } = context;
   // A slow `pause` call can arrive after the faults have stopped, so resuming once isn't enough.
@@ -204,12 +224,26 @@ async function help(context: Context, open: readonly Listed[]): Promise<void> {
   for (const effect of world.history.effects)
     if (open.some((job) => job.effect === effect.id))
       void resolveEffect(context, effect, (actions) => actions.find((one) => one === 'response'));
+  if (open.length > 0) standInForWorkers(context);
   const dueMs = Math.max(
     ...open.map(({ dueAtMs = 0 }) => dueAtMs - START_MS - world.simulation.nowMs),
   );
   if (dueMs > 30_000 && open.every(({ state }) => state === 'delayed'))
     await skipAhead(world, dueMs);
   else await letTimePass(world, 2_000);
+}
+
+/** Without a background worker, jobs only run if something keeps calling `runDueJobs`. */
+function standInForWorkers(context: Context): void {
+  const { history, replicas } = context.world;
+  const workers = [...replicas.values()].filter(({ name }) => name !== 'api');
+  if (workers.some(({ isWorker }) => isWorker)) return;
+  for (const replica of workers) {
+    const isBusy = history.dueRuns.some(
+      ({ call }) => call.process === replica.process && !call.returned,
+    );
+    if (!isBusy) runDueJobs({ ...context, replica }, inputs.MINUTE_MS);
+  }
 }
 
 async function checkAtEnd(

@@ -14,10 +14,15 @@ export interface Replica {
   readonly name: ReplicaName;
   readonly process: Process;
   readonly settings: Settings;
+  /** Whether it runs jobs in the background. */
+  readonly isWorker: boolean;
   readonly holdfast: Holdfast<unknown>;
   readonly types: Record<Job['name'], JobHandle<unknown, string, unknown, number>>;
   readonly schedule: DatabaseSchedule | undefined;
 }
+
+/** A replica that hasn't defined its jobs yet. */
+export type Host = Omit<Replica, 'types' | 'schedule'>;
 
 /** The `api` replica has no handlers, so it only enqueues jobs and serves operators. */
 export const REPLICA_NAMES = ['api', 'worker 1', 'worker 2'] as const;
@@ -33,6 +38,8 @@ export class World {
   readonly everStarted: Replica[] = [];
   /** The calls that haven't settled yet. */
   readonly pending: Map<Call & { readonly label: string }, Process> = new Map();
+  /** Each time that a handler gives up, the first of these is removed and called. */
+  readonly failureListeners: ((job: Job, host: Host) => void)[] = [];
   /** How often each kind of action or event took effect. */
   readonly counts: Record<string, number> = {};
   readonly hasSchedule: boolean;
@@ -51,20 +58,20 @@ export class World {
   /** By default, a job's ID and payload are both its label, which is unique. */
   addJob(given: Pick<Job, 'name' | 'script'> & Partial<Job>): Job {
     const label = `job${this.history.jobs.length + 1}`;
-    const lists = { enqueues: [], waits: [], attempts: [], reports: [] };
-    const job = { label, id: label, payload: label, ...lists, ...given };
+    const lists = { enqueues: [], waits: [], attempts: [], failureCalls: [], reports: [] };
+    const job = { label, id: label, payload: label, duplicates: new Map(), ...lists, ...given };
     this.history.jobs.push(job);
     return job;
   }
 
-  count(kind: string): void {
-    this.counts[kind] = (this.counts[kind] ?? 0) + 1;
+  count(kind: string, times = 1): void {
+    this.counts[kind] = (this.counts[kind] ?? 0) + times;
   }
 
   /** Records a fault that lasts this long. */
-  noteTrouble(text: string, ms = 0): void {
+  noteTrouble(text: string, ms = 0, { isPause = false } = {}): void {
     const from = this.history.note(text);
-    this.history.troubles.push({ from, until: from + ms });
+    this.history.troubles.push({ from, until: from + ms, isPause });
   }
 
   /** Makes a call and records its outcome. `done` never rejects. */
@@ -79,6 +86,7 @@ export class World {
       label,
       began,
       settings,
+      process,
       ended: Infinity,
       status: 'pending',
     };
@@ -94,8 +102,8 @@ export class World {
         call.status = isTyped && error.outcome === 'unknown' ? 'unknown' : 'rejected';
       }
       const outcome = call.code ? `${call.code} (${call.status})` : JSON.stringify(call.value);
-      const ended = history.note(`  ${label} → ${outcome ?? 'done'}`);
-      if (call.status !== 'unknown') call.ended = ended;
+      call.returned = history.note(`  ${label} → ${outcome ?? 'done'}`);
+      if (call.status !== 'unknown') call.ended = call.returned;
       this.pending.delete(call);
       return call.value;
     };
@@ -116,7 +124,9 @@ export class World {
     this.#rowsRead = history.writes.length;
     for (const row of await this.database.server.readCustomers('model')) {
       const write = history.writes[Number(row)]!;
-      write.committed ??= history.note(`    committed: ${write.label}`);
+      if (write.committed) continue;
+      write.committed = history.note(`    committed: ${write.label}`);
+      if (write.kind === 'failure') this.count('onFailure: commits');
     }
   }
 }

@@ -1,4 +1,4 @@
-/** The controls: real bugs that Holdfast once had, as patches to its source code. */
+/** The controls: bugs that the model has to find, as patches to Holdfast's source code. Holdfast once had the first four. */
 import { readFileSync } from 'node:fs';
 import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 
@@ -75,6 +75,22 @@ export const BUGS = {
         'return checkpoint === row.checkpoint ? {} : { checkpoint, ...PROGRESS };',
       ],
     ],
+  },
+  'onFailure commits before the job is marked as failed': {
+    database: 'sqlite',
+    breaks: ['onFailure commits at most once for each failure'],
+    patches: [
+      [
+        'worker/failure-handler.ts',
+        'await job.complete(',
+        'await job.saveCheckpoint(job.checkpoint, ',
+      ],
+    ],
+  },
+  "a retried job doesn't take its unique key back": {
+    database: 'sqlite',
+    breaks: ['at most one unfinished job has a unique key'],
+    patches: [['operator/unique-keys.ts', '{ ...change, unique_hash }', 'change']],
   },
 } satisfies Record<string, Bug>;
 
