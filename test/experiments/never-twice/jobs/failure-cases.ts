@@ -20,7 +20,7 @@ const STRUCK = new RegExp(
   `^(${[
     'throw: (start|set|select|find|begin)',
     'give up: (update|commit)',
-    'claim: (update|commit|set|select|find)',
+    'claim: (update|commit|set|select|find|begin)',
     'fence: update',
     'before write: (start|insert|update)',
     'after write: (start|commit\\w*)',
@@ -28,12 +28,13 @@ const STRUCK = new RegExp(
 );
 /** The short form strikes an error at each step, and the other causes only where they commit. */
 const COMMITS = /^(give up: update|after write: commit)/;
+const BEFORE_FENCE = /^(claim: (set|select|find|begin)|fence: update)/;
 const CONTROL_FAULT: Fault = { kind: 'SIGKILL', step: 'give up: update' };
 
 export async function strikeFailures(stage: Stage): Promise<void> {
   const steps = await findFailureSteps(stage);
   const proofs = (['crash', 'timeout', 'error'] as const).flatMap((cause) =>
-    listFaults(stage, selectSteps(stage, steps, cause)).map((fault) =>
+    selectFaults(stage, steps, cause).map((fault) =>
       stage.prove(`a failure by ${cause}: ${fault.kind} at "${fault.step}"`, (scene) =>
         runCase(stage, scene, { cause, fault }),
       ),
@@ -60,10 +61,15 @@ async function findFailureSteps(stage: Stage): Promise<string[]> {
   return steps.filter((step) => STRUCK.test(step));
 }
 
-function selectSteps({ context }: Stage, steps: readonly string[], cause: Cause): string[] {
-  return steps
-    .filter((step) => context.long || cause === 'error' || COMMITS.test(step))
+function selectFaults(stage: Stage, steps: readonly string[], cause: Cause): Fault[] {
+  const selected = steps
+    .filter((step) => stage.context.long || cause === 'error' || COMMITS.test(step))
     .filter((step) => cause !== 'crash' || !step.startsWith('throw'));
+  // A worker that notices its pause gives up by itself, so only these pauses test the fence.
+  const unnoticed = selected
+    .filter((step) => BEFORE_FENCE.test(step))
+    .map((step): Fault => ({ kind: 'unnoticed SIGSTOP', step }));
+  return [...listFaults(stage, selected), ...unnoticed];
 }
 
 async function runCase(
