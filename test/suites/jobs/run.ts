@@ -11,13 +11,18 @@ import { BROWSER_CASES } from './cases/browser.ts';
 import { BULK_RETRY_CASES } from './cases/bulk-retries.ts';
 import { COALESCING_CASES } from './cases/coalescing.ts';
 import { DELAY_CASES } from './cases/delays.ts';
+import { DUE_JOB_CASES } from './cases/due-jobs.ts';
 import { EFFECT_CASES } from './cases/effects.ts';
 import { ENQUEUE_CASES } from './cases/enqueue.ts';
+import { FAILURE_HANDLER_CASES } from './cases/failure-handlers.ts';
 import { FENCE_CASES } from './cases/fence.ts';
+import { HISTORY_CASES } from './cases/history.ts';
 import { IDEMPOTENCY_CASES } from './cases/idempotency-keys.ts';
+import { LARGE_VALUE_CASES } from './cases/large-values.ts';
 import { OPERATOR_KEY_CASES } from './cases/operator-keys.ts';
 import { ORDERING_CASES } from './cases/ordering.ts';
 import { ORDERING_REPAIR_CASES } from './cases/ordering-repairs.ts';
+import { PAYMENT_WINDOW_CASES } from './cases/payment-windows.ts';
 import { PROGRESS_CASES } from './cases/progress.ts';
 import { PRUNING_CASES } from './cases/pruning.ts';
 import { REDEFINITION_CASES } from './cases/redefinitions.ts';
@@ -26,6 +31,7 @@ import { RESOURCE_CASES } from './cases/resources.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
 import { THROWN_VALUE_CASES } from './cases/thrown-values.ts';
+import { UNIQUE_KEY_CASES } from './cases/unique-keys.ts';
 import { WORKER_CASES } from './cases/worker.ts';
 import { interceptStatements } from './replica.ts';
 import { type Case, Scene } from './scene.ts';
@@ -33,6 +39,8 @@ import { type Case, Scene } from './scene.ts';
 /** The cases that wait longest come first. */
 const CASES = [
   WORKER_CASES,
+  DUE_JOB_CASES,
+  PAYMENT_WINDOW_CASES,
   REPAIR_CASES,
   ABORT_CASES,
   ORDERING_REPAIR_CASES,
@@ -52,6 +60,10 @@ const CASES = [
   OPERATOR_KEY_CASES,
   BROWSER_CASES,
   THROWN_VALUE_CASES,
+  FAILURE_HANDLER_CASES,
+  UNIQUE_KEY_CASES,
+  LARGE_VALUE_CASES,
+  HISTORY_CASES,
 ].flat();
 
 export function runSuite(database: DatabaseName, start: () => Promise<Server>): void {

@@ -199,7 +199,7 @@ export function testDatabaseSchedules(name: StoreName): void {
       id: FIRST_RUN,
       isExtra: false,
       retried: 1,
-      skipped: { orderingKey: 0, atMostOnce: 0 },
+      skipped: { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 },
     });
     await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
   });

@@ -196,9 +196,8 @@ export interface RetryOptions extends DatabaseWaitOptions {
   readonly force?: boolean | undefined;
 }
 
-/** @beta */
 export interface CancelOptions extends DatabaseWaitOptions {
-  /** Cancels the job even if its `onFailure` handler is pending, so that the handler never runs. */
+  /** Cancels the job even if its `onFailure` handler is pending, so that the handler never runs. @beta */
   readonly force?: boolean | undefined;
 }
 

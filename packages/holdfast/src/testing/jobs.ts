@@ -31,7 +31,7 @@ const SKIPS_MAX = 200;
  * @example await expect(runAttempt(holdfast, sendInvoice, { payload: { invoiceId: 7 } })).rejects.toThrow('declined');
  */
 export async function runAttempt<Tx, Payload, Result, Checkpoint = undefined>(
-  holdfast: JobCalls<Tx>,
+  holdfast: Pick<JobCalls<Tx>, 'defineJob'>,
   handler: (payload: Payload, job: Job<Tx, Checkpoint>) => Result,
   options: RunAttemptOptions<NoInfer<Payload>, Checkpoint>,
 ): Promise<AsJson<Awaited<Result>>> {
@@ -75,13 +75,13 @@ export async function runAttempt<Tx, Payload, Result, Checkpoint = undefined>(
  * @beta
  * @example const { completed, failed } = await runJobs(holdfast, { advanceBy: '1d' });
  */
-export async function runJobs<Tx>(
-  holdfast: JobCalls<Tx>,
+export async function runJobs(
+  holdfast: Pick<JobCalls<unknown>, 'runDueJobs'>,
   options: RunJobsOptions = {},
 ): Promise<Omit<RunDueJobsResult, 'hasTimedOut'>> {
   checkOptions(options, { advanceBy: true });
   const { advanceBy } = options;
-  const calendar = holdfast.jobCalendar;
+  const calendar = (holdfast as JobCalls<unknown>).jobCalendar;
   const spanMs = advanceBy === undefined ? Infinity : parseDurationStrict(advanceBy, 'advanceBy');
   const untilMs = calendar.now() + Math.ceil(spanMs);
   const total = { completed: 0, failed: 0, inDoubt: 0, rescheduled: 0 };

@@ -6,7 +6,7 @@ import { isBlocked, KEY, keyed, untilDispatched } from '../keys.ts';
 import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 const REQUEUE = /"set":\{"state":"queued"/;
-const NOTHING_SKIPPED = { orderingKey: 0, atMostOnce: 0 };
+const NOTHING_SKIPPED = { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 };
 
 /** Returns a handler that fails each job's first attempt, and adds the ID of every later attempt to `ran`. */
 function failingOnce(ran: string[]) {
@@ -37,7 +37,10 @@ const SKIPPING_CASES = cases([], {
 
     const result = await holdfast.jobs.retryFailed({ name: JOB });
     for (const id of ['old 1', 'old 2']) assert.equal((await jobs.get(id))!.state, 'failed');
-    assert.deepEqual(result, { retried: 0, skipped: { orderingKey: 3, atMostOnce: 0 } });
+    assert.deepEqual(result, {
+      retried: 0,
+      skipped: { orderingKey: 3, atMostOnce: 0, uniqueKey: 0 },
+    });
     await expectRows('new and failed', 'new and pruned');
 
     // As a control, including the skipped jobs lets the older ones write last.
@@ -65,7 +68,7 @@ const SKIPPING_CASES = cases([], {
     for (const includeOrdered of [false, true])
       assert.deepEqual(await holdfast.jobs.retryFailed({ name: JOB, includeOrdered }), {
         retried: 0,
-        skipped: { orderingKey: 0, atMostOnce: 2 },
+        skipped: { orderingKey: 0, atMostOnce: 2, uniqueKey: 0 },
       });
   },
   async "triggering a schedule only retries its run's ordered jobs if they're included"({
@@ -80,7 +83,7 @@ const SKIPPING_CASES = cases([], {
     await schedule.triggerAndWait({ extra: true });
     for (const id of ['plain', 'b']) await untilJob(id, 'failed');
     const { retried, skipped } = await holdfast.schedules.trigger('billing');
-    assert.deepEqual([retried, skipped], [1, { orderingKey: 2, atMostOnce: 0 }]);
+    assert.deepEqual([retried, skipped], [1, { orderingKey: 2, atMostOnce: 0, uniqueKey: 0 }]);
     await untilJob('plain', 'completed');
     await schedule.triggerAndWait();
     assert.equal((await jobs.get('a'))!.state, 'failed');

@@ -1,12 +1,48 @@
 /** Enqueuing jobs, and awaiting them. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobOptions } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../scene.ts';
 
 export const ENQUEUE_CASES: Case[] = [
   ...cases([], {
+    async "a job from the caller's own transaction starts without waiting for a poll"({
+      holdfast,
+      own,
+      untilJob,
+    }) {
+      own.refuse(/"columns":\["name","state","check_at"\]/);
+      const jobs = holdfast.defineJob(JOB, nothing);
+      await own.client.transact(async (tx) => {
+        await jobs.enqueueMany([{ id: 'plain' }, { id: 'ordered', orderingKey: 'k' }], { tx });
+        await sleep(100);
+      });
+      await untilJob('plain', 'completed');
+      await untilJob('ordered', 'completed');
+    },
+    async 'the checks for a job that was rolled back come to an end'({ open }) {
+      const replica = await open();
+      const jobs = replica.holdfast.defineJob(JOB, nothing);
+      let checks = 0;
+      replica.intercept = (text, send) => {
+        if (text.includes('"columns":["enqueue_id"]')) checks++;
+        return send();
+      };
+      await assert.rejects(
+        replica.client.transact(async (tx) => {
+          await jobs.enqueue(undefined, { tx });
+          fail();
+        }),
+        /bad line/,
+      );
+      await until('a check', () => checks > 0);
+      replica.advance(10_000);
+      const before = checks;
+      await sleep(2_500);
+      assert(checks <= before + 1);
+    },
     async 'enqueue with tx rejects the options that it would have to ignore'({ holdfast, own }) {
       const jobs = holdfast.defineJob(JOB);
       await own.client.transact(async (tx) => {

@@ -76,7 +76,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
         { fail },
         [Number.NaN],
         new Set(),
-        'x'.repeat(70_000),
+        'x'.repeat(5_000_000),
       ]) {
         await fails(holdfast.withIdempotencyKey('a', fail, { payload }), 'invalid-argument');
         await fails(holdfast.effect('a', fail, { payload }), 'invalid-argument');
@@ -114,7 +114,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       assert.equal(await jobs.get('new'), undefined);
       assert.deepEqual(
         [(await jobs.get('a'))!.payload, (await holdfast.effects.get('a'))!.payload],
-        [undefined, undefined],
+        [{ a: 1, b: 2 }, undefined],
       );
     },
     async 'an expired id runs again, although no sweep has removed it'({ open }) {

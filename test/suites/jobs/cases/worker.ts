@@ -110,7 +110,7 @@ export const WORKER_CASES: Case[] = [
       await untilJob('once', 'failed');
       assert.deepEqual(await holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true }), {
         retried: 0,
-        skipped: { orderingKey: 0, atMostOnce: 1 },
+        skipped: { orderingKey: 0, atMostOnce: 1, uniqueKey: 0 },
       });
       await fails(holdfast.jobs.retry(JOB, 'once'), 'conflict');
       await holdfast.jobs.retry(JOB, 'once', { force: true });

@@ -272,8 +272,13 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     const before = await countRowsRead(client);
     const { rows } = await client.query(take);
     const [taken] = JSON.parse(rows[0].result);
-    expect(Object.keys(taken[0])).toEqual(expect.arrayContaining([...TAKEN_COLUMNS]));
     expect((await countRowsRead(client)) - before).toBeLessThan(5 * taken.length);
+  });
+
+  it('the routine that takes jobs returns every column that an attempt needs', async () => {
+    const { rows } = await owner.query(`select prosrc from pg_proc where proname = 'take_jobs'`);
+    const returned = /returning (.*?)\)/s.exec(rows[0].prosrc)![1]!.split(/,\s*/);
+    expect(returned).toEqual(expect.arrayContaining([...TAKEN_COLUMNS]));
   });
 
   it("plans that were cached for an empty table don't scan it once it's full", async () => {
@@ -376,23 +381,23 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       await ran.promise.finally(busy.resolve);
     });
 
-    it("aren't sent from inside the transaction that enqueues the job", async () => {
-      const ran = deferred<void>();
-      await openIdleWorker('in a transaction', () => ran.resolve());
+    it('are sent after the transaction that enqueues the job, never inside it', async () => {
+      const ran: string[] = [];
+      await openIdleWorker('in a transaction', ({ id }) => ran.push(id));
       const { holdfast, pool } = await open();
       const messages = await listen();
       const jobs = holdfast.defineJob('in a transaction');
       const tx = await pool.connect();
       await tx.query('begin');
       await jobs.enqueue(undefined, { id: 'own', tx });
-      await tx.query(`commit; notify holdfast_jobs, 'end'`).finally(() => tx.release());
-      await eventually(() => messages.length > 0, 'the marker');
-      expect(messages).toEqual(['end']);
-      // Holdfast knows when its own transactions end.
+      // A transaction's notifications arrive in order, so any from the enqueue would precede this one.
+      await tx.query(`notify holdfast_jobs, 'end'; commit`).finally(() => tx.release());
+      await eventually(() => ran.includes('own'), 'the job');
+      expect(messages[0]).toBe('end');
       await holdfast.withIdempotencyKey('in a transaction', (tx) =>
         jobs.enqueue(undefined, { id: 'ours', tx }),
       );
-      await ran.promise;
+      await eventually(() => ran.includes('ours'), "the job from Holdfast's transaction");
     });
 
     it('are coalesced, and are still sent if the process closes right away', async () => {

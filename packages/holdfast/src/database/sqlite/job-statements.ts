@@ -18,6 +18,24 @@ const SYNTAX: SqlSyntax = {
 const NEXT_TICKET = `select coalesce(max(ticket), 0) + 1 from main.holdfast_jobs where ticket is not null`;
 const CREATE_TICKET_INDEX = `create index if not exists main.holdfast_jobs_tickets on holdfast_jobs (ticket) where ticket is not null`;
 
+/**
+ * SQLite rewrites a whole row on every update, so a large payload would slow down each of its job's checkpoints. These triggers
+ * keep it in a table of its own, and leave an empty string in `large_payload`.
+ */
+const CREATE_PAYLOAD_TABLE = `
+  create table if not exists main.holdfast_job_payloads (key text primary key, payload text);
+  create trigger if not exists main.holdfast_move_payload after insert on holdfast_jobs when new.large_payload is not null begin
+    replace into holdfast_job_payloads values (new.key, new.large_payload);
+    update holdfast_jobs set large_payload = '' where key = new.key;
+  end;
+  create trigger if not exists main.holdfast_erase_payload after update of large_payload on holdfast_jobs when new.large_payload is null begin
+    delete from holdfast_job_payloads where key = new.key;
+  end;
+  create trigger if not exists main.holdfast_prune_payload after delete on holdfast_jobs when old.large_payload is not null begin
+    delete from holdfast_job_payloads where key = old.key;
+  end`;
+const READ_PAYLOAD = `(select payload from main.holdfast_job_payloads where key = holdfast_jobs.key)`;
+
 export function createTableSql(table: Table): string {
   const definitions = Object.entries(COLUMNS[table]).map(
     ([column, type]) =>
@@ -29,7 +47,7 @@ export function createTableSql(table: Table): string {
       const filter = isPartial ? ` where ${by} is not null` : '';
       return `create ${isUnique ? 'unique ' : ''}index if not exists main.${name} on ${tableName(table)} (${columns})${filter}`;
     }),
-    ...(table === 'jobs' ? [CREATE_TICKET_INDEX] : []),
+    ...(table === 'jobs' ? [CREATE_TICKET_INDEX, CREATE_PAYLOAD_TABLE] : []),
   ].join(';');
 }
 
@@ -78,7 +96,8 @@ function runOnTable(
   switch (statement.kind) {
     case 'select': {
       const { columns = Object.keys(sql.types) } = statement;
-      return read(columns, `select ${columns} from ${source(statement)} ${sql.filter(statement)}`);
+      const values = columns.map((column) => (column === 'large_payload' ? READ_PAYLOAD : column));
+      return read(columns, `select ${values} from ${source(statement)} ${sql.filter(statement)}`);
     }
     case 'union':
       return read(statement.columns, sql.union(statement, source));

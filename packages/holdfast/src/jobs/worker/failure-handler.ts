@@ -17,15 +17,18 @@ const ATTEMPTS_MAX = 10;
 /** The job holds its keys until the handler is done, so neither an attempt nor a backoff may take long. */
 const TIMEOUT_MS = 60_000;
 const BACKOFF_MS_MAX = 60_000;
-const OTHER_WORKER_WAIT_MS = 1_000;
 const REASONS: Partial<Record<JobAttempt['outcome'], Failure['reason']>> = {
   error: 'error',
   timeout: 'timeout',
   crash: 'crash',
 };
 
-/** Returns the definition to run a job with once its failure handler is pending. */
-export function toFailureDefinition(tables: Tables, definition: Definition): Definition {
+/** Returns the definition to run a job with once its failure handler is pending. `onLeave` is called if the job is left to another worker. */
+export function toFailureDefinition(
+  tables: Tables,
+  definition: Definition,
+  onLeave: () => void,
+): Definition {
   const { name, onFailure } = definition;
   return {
     ...definition,
@@ -36,7 +39,11 @@ export function toFailureDefinition(tables: Tables, definition: Definition): Def
     atMostOnce: false,
     coalesce: false,
     async handler(payload, job) {
-      if (!onFailure) return await leaveToOtherWorker(tables, name, job);
+      if (!onFailure) {
+        await ensureOtherWorkerHasHandler(tables, name, job.signal);
+        onLeave();
+        return job.snooze(0);
+      }
       const failure = await readFailure(tables, name, job);
       await job.complete((tx) => onFailure(tx, { ...failure, payload }));
     },
@@ -64,15 +71,13 @@ async function readFailure(
 }
 
 /** During a deploy, only some workers have the handler. If none of them do, the job must not keep its keys forever. */
-async function leaveToOtherWorker(
+async function ensureOtherWorkerHasHandler(
   tables: Tables,
   name: string,
-  job: Job<never, unknown>,
-): Promise<never> {
-  const limits = { ...FOR_EVER, signal: job.signal };
-  const [workers] = await tables.run([selectLiveWorkers(tables)], limits);
+  signal: AbortSignal,
+): Promise<void> {
+  const [workers] = await tables.run([selectLiveWorkers(tables)], { ...FOR_EVER, signal });
   const types = workers.flatMap(listPolledTypes);
-  if (types.some((type) => type.name === name && type.hasFailureHandler))
-    job.snooze(OTHER_WORKER_WAIT_MS);
-  throw new Error(`No running worker defines onFailure for "${name}".`);
+  if (!types.some((type) => type.name === name && type.hasFailureHandler))
+    throw new Error(`No running worker defines onFailure for "${name}".`);
 }
