@@ -53,6 +53,7 @@ function action<Input>(
 
 /** Picks a target by counting back from the newest candidate. */
 const target = fc.nat(5);
+const RETRIES: readonly Operation['kind'][] = ['retry', 'restart', 'retryFailed'];
 const none = fc.constant(undefined);
 const typeName = fc.constantFrom<Job['name']>('task', 'task', 'task', 'sync');
 const jobList = (mix: Mix) => fc.array(inputs.job(mix), { minLength: 1, maxLength: 4 });
@@ -133,16 +134,17 @@ export const ACTIONS: Record<string, Action> = {
   ),
 
   /** `onFailure` usually commits within milliseconds, so an action at a random time would rarely meet it. */
-  'operate on the next job that gives up': action(
+  'operate on the next job that is failing': action(
     ['failure', 2],
     fc.record({
       kind: fc.constantFrom('cancel', 'retry', 'restart'),
       force: inputs.chance(30),
+      when: fc.constantFrom('gives up', 'onFailure throws'),
       afterMs: fc.constantFrom(0, 3, 8, 50),
     }),
-    (context, { afterMs, ...input }) => {
+    (context, { when, afterMs, ...input }) => {
       const { world, replica } = context;
-      world.failureListeners.push((job) =>
+      world.listeners[when].push((job) =>
         replica.process.wakeAt(world.simulation.nowMs + afterMs, () =>
           operateOnJob(context, { ...input, back: 0 }, [job]),
         ),
@@ -151,10 +153,15 @@ export const ACTIONS: Record<string, Action> = {
   ),
 
   'strike the next worker whose job gives up': action(
-    ['failure', 1],
+    ['failure', 2],
     fc.record({
-      // The worker records the failure, takes the job again, and then commits.
-      writesLeft: fc.constantFrom(3, 3, 2, 1, 4),
+      // The worker records the failure, takes the job again, and then runs `onFailure` in a transaction.
+      at: fc.constantFrom(
+        { writesLeft: 1, isForTransaction: true },
+        { writesLeft: 1, isForTransaction: true },
+        { writesLeft: 1 },
+        { writesLeft: 2 },
+      ),
       fault: fc.constantFrom(
         { text: 'crashes', frozenMs: Infinity },
         { text: 'writes', frozenMs: 25_000 },
@@ -162,9 +169,9 @@ export const ACTIONS: Record<string, Action> = {
         { text: 'loses a response', loses: 'response', frozenMs: 0 } as const,
       ),
     }),
-    (context, { writesLeft, fault }) =>
-      context.world.failureListeners.push((_, replica) =>
-        setTrap({ ...context, replica }, { ...fault, writesLeft }),
+    (context, { at, fault }) =>
+      context.world.listeners['gives up'].push((_, replica) =>
+        setTrap({ ...context, replica }, { ...fault, ...at }),
       ),
   ),
 
@@ -614,7 +621,10 @@ function operate(
 ): Call {
   const call = world.call(replica, label, async () => {
     const result = await make();
-    if (result !== 0) count();
+    if (result === 0) return result;
+    count();
+    // A retried job often finishes right away, so look at the jobs while it's still unfinished.
+    if (RETRIES.includes(operation.kind)) list({ world, replica, count() {} }).catch(() => {});
     return result;
   });
   world.history.operations.push({ ...operation, call });

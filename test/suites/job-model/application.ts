@@ -103,6 +103,7 @@ function handleFailure(
     const plan = job.script.onFailure;
     if (plan === 'returns' || (plan === 'throws once' && job.failureCalls.length > 1)) return;
     world.count(`onFailure: ${plan}`);
+    if (plan === 'throws once') world.listeners['onFailure throws'].shift()?.(job, host);
     // With a backoff, using up all the attempts would take minutes.
     const givesUp = plan === 'keeps throwing' && host.settings.backoff > 0;
     throw new (givesUp ? NonRetryableError : Error)('onFailure failed.');
@@ -174,7 +175,7 @@ class Handler {
     if (!this.#world.isFirstTime(`${this.#job.label} reaches ${at}`)) return;
     if (step === 'throw') throw this.#noteError('planned', 'throws');
     if (step === 'give up') {
-      this.#world.failureListeners.shift()?.(this.#job, this.#host);
+      this.#world.listeners['gives up'].shift()?.(this.#job, this.#host);
       throw this.#noteError('fatal', 'gives up');
     }
     if (this.#host.settings.atMostOnce || running.signal.aborted) return;

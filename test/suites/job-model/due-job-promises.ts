@@ -7,7 +7,7 @@ import {
   type Promises,
   ROUND_TRIPS_MS,
 } from './facts.ts';
-import type { Call, History } from './history.ts';
+import type { Attempt, Call, History } from './history.ts';
 
 /** After its timeout, a call still waits for the effects in flight and hands its jobs over. */
 const CLEANUP_MS_MAX = 10_000;
@@ -57,7 +57,9 @@ export const DUE_JOB_PROMISES: Promises = {
           !isCalm(history, job.enqueues[0]!.began, startsBy)
         )
           continue;
-        if (!job.attempts.some(({ began }) => began < startsBy)) yield `${job.label} didn't start`;
+        const isInTime = ({ began, process }: Attempt) =>
+          began < (process === call.process ? call.ended : startsBy);
+        if (!job.attempts.some(isInTime)) yield `${job.label} didn't start`;
       }
     }
   },

@@ -187,6 +187,14 @@ export function isCalm(history: History, from: number, until: number): boolean {
   return !history.troubles.some((one) => one.from < until && one.until + AFTERMATH_MS > from);
 }
 
+/** Whether there were enough faults during this period for crashes alone to make a job give up. */
+export function mayRunOutOfCrashes(history: History, { began, ended }: Period): boolean {
+  const faults = history.troubles.filter(
+    ({ from, until }) => from < ended && until + AFTERMATH_MS > began,
+  );
+  return faults.length >= CRASHES_MAX;
+}
+
 /** When the job certainly made progress, by saving a checkpoint that it had never saved before. */
 export function findNewCheckpoints(history: History, job: Job): number[] {
   const saves = commitsOf(history, job).filter(({ to }) => typeof to === 'number');

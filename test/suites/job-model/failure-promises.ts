@@ -1,6 +1,5 @@
 /** The model's promises about `onFailure`. The checks for ordering keys in `promises.ts` cover its commits too. */
 import {
-  CRASHES_MAX,
   cancelsOf,
   commitsOf,
   failureCommitsOf,
@@ -10,6 +9,7 @@ import {
   listSingleRuns,
   mayBeRetried,
   mayHaveFailed,
+  mayRunOutOfCrashes,
   operationsOn,
   overlaps,
   type Period,
@@ -68,7 +68,7 @@ export const FAILURE_PROMISES: Promises = {
       for (const { at, effectsInDoubt } of job.failureCalls) {
         if (effectsInDoubt.length > 0 && !mayBeAtMostOnce)
           yield `onFailure ran for ${job.label} while ${effectsInDoubt} was in doubt`;
-        if (operationsOn(history, job, 'resolve', 'abandon').length > 0) continue;
+        if (operationsOn(history, job, 'resolve', 'abandon').some(overlaps(0, at))) continue;
         for (const effect of history.effects)
           if (effect.job === job && isUnanswered(effect, at) && !effectsInDoubt.includes(effect.id))
             yield `onFailure wasn't told about ${effect.id}`;
@@ -82,12 +82,22 @@ export const FAILURE_PROMISES: Promises = {
         const commit = failureCommitsOf(history, job).find((one) => one.committed > owed.began);
         for (const [at, what] of listSequels(history, job, owed.ended)) {
           if (commit && commit.committed < at) continue;
-          const forced = operationsOn(history, job, 'cancel').filter(({ isForced }) => isForced);
-          const isSkipped = forced.some(overlaps(owed.began, at));
-          if (!isSkipped && !mayBeGivenUp(history, { began: owed.began, ended: at }))
+          if (!mayBeSkipped(history, job, { began: owed.began, ended: at }))
             yield `${what} while ${job.label} was waiting for onFailure`;
         }
       }
+    }
+  },
+
+  *'onFailure is only given up on for a reason'(history) {
+    for (const job of listSingleRuns(history)) {
+      if (job.script.onFailure === 'keeps throwing') continue;
+      for (const { failureHandler, ended } of sightingsOf(history, job))
+        if (
+          failureHandler === 'failed' &&
+          !mayBeSkipped(history, job, { began: job.enqueues[0]!.began, ended })
+        )
+          yield `onFailure was skipped for ${job.label}`;
     }
   },
 
@@ -162,17 +172,21 @@ function* listSequels(history: History, job: Job, since: number): Iterable<[numb
     for (const { began, label } of one.attempts)
       if (began > since && isCalm(history, since, began)) yield [began, `${label} started`];
   }
-  for (const { kind, call } of operationsOn(history, job, 'cancel', 'restart'))
+  for (const { kind, call } of operationsOn(history, job, 'cancel', 'retry', 'restart'))
     if (call.status === 'resolved' && call.began > since) yield [call.ended, `${kind} returned`];
   for (const { state, failureHandler, began, ended } of sightingsOf(history, job))
     if (began > since && failureHandler !== 'pending' && state !== 'running')
       yield [ended, `it became ${state}`];
 }
 
+function mayBeSkipped(history: History, job: Job, period: Period): boolean {
+  const forced = operationsOn(history, job, 'cancel').filter(({ isForced }) => isForced);
+  return forced.some(overlaps(period.began, period.ended)) || mayBeGivenUp(history, period);
+}
+
 /** Whether Holdfast may have stopped trying to run `onFailure`, because of crashes or because it found no worker that has it. */
 function mayBeGivenUp(history: History, { began, ended }: Period): boolean {
-  const faults = history.troubles.filter(({ from, until }) => from < ended && until > began);
-  if (faults.length >= CRASHES_MAX) return true;
+  if (mayRunOutOfCrashes(history, { began, ended })) return true;
   if (history.deployments.every(({ hasOnFailure }) => hasOnFailure)) return false;
   // Other processes can't tell which handlers a process with `worker: false` has.
   return (

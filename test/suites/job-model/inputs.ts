@@ -46,11 +46,14 @@ export function settings(mix: Mix): fc.Arbitrary<Settings> {
   });
 }
 
-export const effectPlan: fc.Arbitrary<EffectPlan> = fc.record({
-  style: fc.constantFrom('plain', 'plain', 'idempotent', 'recover'),
-  hasStore: fc.boolean(),
-  reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late', 'is down'),
-});
+export const effectPlan: fc.Arbitrary<EffectPlan> = fc
+  .record({
+    style: fc.constantFrom('plain', 'plain', 'idempotent', 'recover'),
+    hasStore: fc.boolean(),
+    reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late', 'is down'),
+  })
+  // An outage only differs from one failed request if the effect keeps calling.
+  .map((plan) => (plan.reply === 'is down' ? { ...plan, style: 'idempotent' } : plan));
 
 /** How likely a new job or a deployment is to have each feature, and an action to meet a slow network, in percent. */
 export interface Mix {
@@ -61,6 +64,7 @@ export interface Mix {
   readonly sync: number;
   readonly effect: number;
   readonly giveUp: number;
+  readonly sleep: number;
   readonly startsOver: number;
   readonly atMostOnce: number;
   readonly onFailure: number;
@@ -75,6 +79,7 @@ export function job(mix: Mix): fc.Arbitrary<JobInput> {
     },
     { weight: 15, arbitrary: fc.constantFrom<Step>('throw', 'snooze', 'sleep') },
     { weight: mix.giveUp, arbitrary: fc.constant<Step>('give up') },
+    { weight: mix.sleep, arbitrary: fc.constant<Step>('sleep') },
     { weight: mix.effect, arbitrary: effectPlan },
   );
   const ms = fc.constantFrom(500, 5_000, 24 * HOUR_MS);
@@ -93,7 +98,7 @@ export function job(mix: Mix): fc.Arbitrary<JobInput> {
       end: fc.constantFrom(...Array(5).fill('complete'), 'return', 'always throw'),
       startsOver: chance(mix.startsOver),
       onFailure: fc.constantFrom(
-        ...Array(6).fill('returns'),
+        ...Array(5).fill('returns'),
         'throws once',
         'throws once',
         'throws once',

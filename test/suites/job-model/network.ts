@@ -162,7 +162,7 @@ export class Network {
       const fail = (error: unknown) => schedule(process, () => reject(error));
       schedule(kind === 'transaction' ? process : undefined, async () => {
         if (process.now() < process.offlineUntilMs) return fail(lostConnection());
-        const trap = isWrite ? takeTrap(process) : undefined;
+        const trap = isWrite ? takeTrap(process, kind) : undefined;
         const isLost = trap?.loses === 'request';
         try {
           if (isLost && kind !== 'transaction') throw lostConnection();
@@ -192,8 +192,9 @@ function replaceTime(process: Process, { kind }: Statement, result: unknown): un
   return kind === 'time' ? process.wall() : result;
 }
 
-function takeTrap(process: Process): Trap | undefined {
-  for (const trap of process.traps) trap.writesLeft--;
+function takeTrap(process: Process, kind: Message<unknown>['kind']): Trap | undefined {
+  for (const trap of process.traps)
+    if (kind === 'transaction' || !trap.isForTransaction) trap.writesLeft--;
   const due = process.traps.find(({ writesLeft }) => writesLeft <= 0);
   process.traps = process.traps.filter((trap) => trap !== due);
   return due;

@@ -21,6 +21,7 @@ import {
   listSingleRuns,
   mayBeRecreated,
   mayHaveFailed,
+  mayRunOutOfCrashes,
   operationsOn,
   overlaps,
   type Promises,
@@ -266,18 +267,16 @@ const PROMISES: Promises = {
   },
 
   *'default retries continue while a provider deduplicates an unanswered call'(history) {
-    if (history.deployments.some((one) => one.retries !== undefined || one.atMostOnce)) return;
     for (const { id, job, style, requests } of history.effects) {
       if (!job || style !== 'idempotent' || mayBeRecreated(history, job)) continue;
-      if (operationsOn(history, job, 'resolve', 'abandon').length > 0) continue;
+      if (job.attempts.some(({ settings: one }) => one.retries !== undefined || one.atMostOnce))
+        continue;
+      const began = requests[0]?.at ?? 0;
       for (const { state, effect, ended } of sightingsOf(history, job)) {
-        const isOpen = requests[0] && ended < requests[0].at + IDEMPOTENT_FOR_MS / 2;
-        if (
-          state === 'in-doubt' &&
-          effect === id &&
-          isOpen &&
-          isCalm(history, job.enqueues[0]!.began, ended)
-        )
+        if (state !== 'in-doubt' || effect !== id || mayRunOutOfCrashes(history, { began, ended }))
+          continue;
+        if (operationsOn(history, job, 'resolve', 'abandon').some(overlaps(0, ended))) continue;
+        if (ended < began + IDEMPOTENT_FOR_MS / 2)
           yield `${job.label} is in doubt, although ${id} can be called again`;
       }
     }

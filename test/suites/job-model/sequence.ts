@@ -53,6 +53,7 @@ const USUAL: inputs.Mix = {
   sync: 20,
   effect: 15,
   giveUp: 10,
+  sleep: 0,
   startsOver: 25,
   atMostOnce: 15,
   onFailure: 50,
@@ -60,7 +61,7 @@ const USUAL: inputs.Mix = {
 };
 const ONLY_RETRIES = { effect: 0, wait: 0, operate: 0, fault: 0 };
 const FAILING_IN_LINE = { orderingKey: 95, uniqueKey: 0, sync: 0, effect: 0, giveUp: 50 };
-const ON_DEMAND = { workerFalse: 90, giveUp: 25, atMostOnce: 25 };
+const ON_DEMAND = { workerFalse: 90, sleep: 10, giveUp: 25, atMostOnce: 25 };
 /**
  * If every sequence had a bit of everything, few would get deep into anything. So each sequence has
  * a theme, which multiplies the weights of some topics and changes the mix of jobs.
@@ -80,6 +81,12 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
   { effect: 0, wait: 2, mix: { orderingKey: 95, sync: 90, effect: 0 } },
   { effect: 4, fault: 2, time: 2, mix: { effect: 80 } },
   { enqueue: 0, operate: 0, retryFailed: 0, includeOrdered: 0, effect: 3, fault: 2 },
+  {
+    ...ONLY_RETRIES,
+    failure: 6,
+    time: 0,
+    mix: { onFailure: 100, giveUp: 70, atMostOnce: 0, sync: 0 },
+  },
   { effect: 0, failure: 4, fault: 3, mix: { onFailure: 90, giveUp: 70, atMostOnce: 40 } },
   {
     effect: 0,
@@ -96,7 +103,16 @@ const THEMES: readonly (Partial<Record<Topic, number>> & { mix?: Partial<inputs.
     look: 3,
     fault: 0,
     time: 0,
-    mix: { uniqueKey: 85, orderingKey: 30, giveUp: 80, sync: 5 },
+    mix: {
+      uniqueKey: 85,
+      orderingKey: 30,
+      giveUp: 120,
+      sleep: 15,
+      sync: 5,
+      effect: 0,
+      sharedId: 0,
+      atMostOnce: 0,
+    },
   },
   { effect: 0, wait: 0, runDueJobs: 14, failure: 1, fault: 2, mix: ON_DEMAND },
   { runDueJobs: 14, schedule: 1, mix: { ...ON_DEMAND, effect: 30 } },
@@ -195,7 +211,7 @@ async function settle(world: World): Promise<Violation | undefined> {
 async function stopFaults(world: World): Promise<void> {
   const processes = world.everStarted.map(({ process }) => process);
   await world.simulation.run(250);
-  world.failureListeners.length = 0;
+  for (const listeners of Object.values(world.listeners)) listeners.length = 0;
   for (const process of processes) process.traps = [];
   await restartCrashed(world);
   // During a long freeze, the other replicas should get to prune what the frozen one is waiting for.

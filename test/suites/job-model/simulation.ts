@@ -23,6 +23,8 @@ export interface Event {
 /** A fault that strikes at one of a process's next writes. */
 export interface Trap {
   writesLeft: number;
+  /** Whether only transactions count as writes. */
+  readonly isForTransaction?: boolean;
   readonly loses?: 'request' | 'response';
   spring(): void;
 }

@@ -38,8 +38,9 @@ export class World {
   readonly everStarted: Replica[] = [];
   /** The calls that haven't settled yet. */
   readonly pending: Map<Call & { readonly label: string }, Process> = new Map();
-  /** Each time that a handler gives up, the first of these is removed and called. */
-  readonly failureListeners: ((job: Job, host: Host) => void)[] = [];
+  /** Actions that are waiting for a step of a failure. Each time that it happens, the first one runs. */
+  readonly listeners: Record<'gives up' | 'onFailure throws', ((job: Job, host: Host) => void)[]> =
+    { 'gives up': [], 'onFailure throws': [] };
   /** How often each kind of action or event took effect. */
   readonly counts: Record<string, number> = {};
   readonly hasSchedule: boolean;

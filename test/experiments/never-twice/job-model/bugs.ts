@@ -78,7 +78,11 @@ export const BUGS = {
   },
   'onFailure commits before the job is marked as failed': {
     database: 'sqlite',
-    breaks: ['onFailure commits at most once for each failure'],
+    // The job can also be seen as waiting for `onFailure` after that has committed.
+    breaks: [
+      'onFailure commits at most once for each failure',
+      'onFailure commits before anything else happens to the job or its ordering key',
+    ],
     patches: [
       [
         'worker/failure-handler.ts',
