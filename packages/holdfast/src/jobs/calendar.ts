@@ -27,5 +27,10 @@ export function createCalendar(worker: Worker): JobCalendar {
       const [[job]] = await tables.run([read], {});
       return job && { name: job.name, id: job.id, dueAtMs: job.due_at };
     },
+    async findNextRun(afterMs) {
+      const where = { namespace: tables.namespace, next_at: { atLeast: afterMs + 1 } };
+      const [rows] = await tables.run([select('schedules', { columns: ['next_at'], where })], {});
+      return Math.min(...rows.map(({ next_at }) => next_at!));
+    },
   };
 }

@@ -157,8 +157,10 @@ export interface Job<Tx, Checkpoint = undefined> {
   /**
    * Reports how far along the job is, as a percentage that's rounded to a whole number from 0 to 100. It doesn't affect retries.
    * The value is saved in the background at most twice a second, so you can call this in a tight loop.
+   *
+   * Throws `invalid-argument` if `percent` isn't a finite number, so don't divide by a total that may be 0.
    * @beta
-   * @example job.updateProgress((100 * done) / total);
+   * @example if (total > 0) job.updateProgress((100 * done) / total);
    */
   updateProgress(percent: number): void;
 }
@@ -270,8 +272,8 @@ export interface JobOptions<Checkpoint = unknown, Tx = unknown, Payload = unknow
 export interface RunDueJobsOptions {
   /**
    * How long the call may run. No new jobs start in the last fifth of this time, and any that are still running at the end are
-   * handed over to the next call or another worker. If a job has run for nearly the whole call without a commit, that counts as
-   * a timeout error instead.
+   * handed over to the next call or another worker. If a job has run for nearly the whole call without saving a new checkpoint or
+   * completing an effect, that counts as a timeout error instead.
    * @default '1m'
    */
   readonly timeout?: Duration | undefined;
@@ -411,6 +413,8 @@ export interface JobCalendar {
   skipTo(atMs: number): void;
   /** Returns the first job that becomes due after this time, among the job types that have a handler here. */
   findNext(afterMs: number): Promise<(JobId & { readonly dueAtMs: number }) | undefined>;
+  /** Returns when the next scheduled run after this time is due, or `Infinity` if there isn't one. */
+  findNextRun(afterMs: number): Promise<number>;
 }
 
 export interface JobCalls<Tx> extends JobOperations {

@@ -26,7 +26,7 @@ import {
   select,
 } from './store/statements.ts';
 import { BATCH_ROWS, inBatches, type SendOptions, type Tables } from './store/tables.ts';
-import { blockLateInserts, type Duplicates, findKeyHolders } from './unique-keys.ts';
+import { blockLateInserts, type Duplicates, findKeyHolders, isPlaceholder } from './unique-keys.ts';
 import { encodePayload, ensureSamePayload, type StoredPayload } from './values.ts';
 
 /** Until the job is stored, `due_at` is only an estimate if it has `delayMs`, and `ticket` is missing. */
@@ -34,7 +34,15 @@ export type NewJob = NewRow<JobRow> & JobIdentity & StoredPayload & { readonly d
 export type JobList = Iterable<JobEntry<unknown>>;
 type Insert = Extract<Statement, { kind: 'insert' }>;
 
-const KNOWN = ['key', 'id', 'payload_hash', 'enqueue_id', 'expires_at'] as const;
+const KNOWN = [
+  'key',
+  'id',
+  'payload_hash',
+  'enqueue_id',
+  'expires_at',
+  'coalesced_into',
+  'ordering_hash',
+] as const;
 type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 
 /** A job type's name, and the columns that its options set in each job. */
@@ -300,7 +308,10 @@ function* compareIds(
     for (const row of batch) {
       const stored = known.get(row.key);
       if (stored?.enqueue_id === row.enqueue_id) continue;
-      if (stored && !tables.hasExpired(stored, row.updated_at)) {
+      if (stored && isPlaceholder(stored)) {
+        yield remove('jobs', { where: { key: stored.key, enqueue_id: stored.enqueue_id } });
+        missing.push(row);
+      } else if (stored && !tables.hasExpired(stored, row.updated_at)) {
         ensureSamePayload(stored, row);
         duplicates.set(row.key, stored);
       } else {

@@ -48,7 +48,10 @@ export function closeAttempt(
       ...others,
       ...restoreAtMostOnce(row),
       attempts: row.attempts - 1,
-      ...(end.error && { failure_handler_error: end.error }),
+      ...(end.error && {
+        failure_handler_error: end.error,
+        failure_handler_error_detail: end.error_detail ?? null,
+      }),
       ...(isFailed && { failure_handler: 'failed' }),
     };
   }

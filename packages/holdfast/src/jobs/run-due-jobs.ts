@@ -19,6 +19,8 @@ interface Parts {
 /** Jobs only start during this part of the timeout, so that the last ones have time to finish. */
 const TAKING_PART = 0.8;
 const RETRY_MS = 250;
+/** Scheduled runs can come due while a long job is running. */
+const CHECK_EVERY_MS = 1_000;
 const IN_TRANSACTION = 'Call runDueJobs after the transaction has committed';
 const NO_RESPONSE = new HoldfastError(
   'unavailable',
@@ -71,7 +73,7 @@ async function runUntilIdle({ worker, scheduler }: Parts, signal: AbortSignal): 
       const hasFoundWork = await abortable(worker.takeDueJobs(), signal);
       failure = undefined;
       if (!hasFoundWork) return true;
-      await abortable(worker.finishAttempts(), signal);
+      await waitAtMost(clock, CHECK_EVERY_MS, abortable(worker.finishAttempts(), signal));
     } catch (error) {
       if (signal.aborted) break;
       if (!isTemporary(error)) throw error;
@@ -93,6 +95,6 @@ function toInterruption({ row, hasAdvanced }: Attempt, overdueMs: number): Inter
       'runDueJobs timed out, so the job was handed over to the next call or another worker.';
     return { kind: 'hand-over', error: new HoldfastError('closed', text) };
   }
-  const text = `Job "${row.id}" didn't finish within one runDueJobs call. Raise its \`timeout\`, or split the job up with job.saveCheckpoint.`;
+  const text = `Job "${row.id}" didn't finish within one runDueJobs call. Give that call a longer \`timeout\`, or split the job up with job.saveCheckpoint.`;
   return { kind: 'error', error: new HoldfastError('deadline-exceeded', text), isTimeout: true };
 }

@@ -97,3 +97,8 @@ export async function blockLateInserts(
       duplicates.delete(row.key);
   }
 }
+
+/** Whether `blockLateInserts` stored this row. It isn't a real job, so it must not keep a later call from using its ID. */
+export function isPlaceholder(row: Pick<JobRow, 'coalesced_into' | 'ordering_hash'>): boolean {
+  return row.coalesced_into !== null && row.ordering_hash === null;
+}

@@ -149,6 +149,8 @@ export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobR
    * The full message of the latest error, including its causes. It may contain query parameters.
    */
   readonly errorDetail: string | undefined;
+  /** Like `errorDetail`, for the error that the `onFailure` handler last threw. @beta */
+  readonly failureHandlerErrorDetail: string | undefined;
   /** The job that holds this job's ordering key, which may be this job itself. It's undefined if the key is free or there isn't one. */
   readonly keyHolder: { readonly id: string; readonly state: JobState } | undefined;
   /**

@@ -56,6 +56,20 @@ describe.skipIf(!installed('g++', 'make'))('testing jobs (needs g++ and make)', 
       });
     });
 
+    test("runs an effect's recover without waiting for the call's timeout", async () => {
+      const options = { recover: () => ({ response: 'found' }), timeout: '1h' };
+      const handler = (_: null, job: Job<unknown>) => job.effect<string>('charge', fail, options);
+      expect(await runAttempt(await open(), handler, { payload: null })).toBe('found');
+    });
+
+    test('requires a checkpoint of the type that the handler expects', async () => {
+      const holdfast = await open();
+      const handler = (_: null, job: Job<unknown, string | null>) => job.checkpoint;
+      expect(await runAttempt(holdfast, handler, { payload: null, checkpoint: null })).toBe(null);
+      // @ts-expect-error Without a checkpoint, a handler's loop could silently do nothing.
+      await runAttempt(holdfast, handler, { payload: null });
+    });
+
     test('rejects if the handler runs into its timeout', async () => {
       const attempt = runAttempt(await open(), () => new Promise(() => {}), {
         payload: null,
@@ -107,12 +121,12 @@ describe.skipIf(!installed('g++', 'make'))('testing jobs (needs g++ and make)', 
       await expect(runJobs(holdfast)).rejects.toThrow(/"poll" job .*advanceBy/);
     });
 
-    test('runs a schedule whose time it skips past', async () => {
+    test('runs a schedule each time it comes due', async () => {
       const holdfast = await open();
       const callback = vi.fn();
       holdfast.schedule('nightly', '0 2 * * *', callback);
-      await runJobs(holdfast, { advanceBy: '1d' });
-      expect(callback).toHaveBeenCalledOnce();
+      await runJobs(holdfast, { advanceBy: '7d' });
+      expect(callback).toHaveBeenCalledTimes(7);
     });
 
     test("doesn't touch another instance's jobs, or prune its rows early", async () => {

@@ -11,13 +11,13 @@ export interface RunAttemptOptions<Payload, Checkpoint> extends Pick<JobOptions,
   readonly payload: Payload;
   /** What the handler gets as `job.id`. Defaults to a generated ID. */
   readonly id?: string | undefined;
-  /** What the handler gets as `job.checkpoint`. It's required if the handler saves checkpoints. */
+  /** What the handler gets as `job.checkpoint`. It's required if the handler uses checkpoints. */
   readonly checkpoint?: Checkpoint | undefined;
 }
 
 /** Options for `runJobs`. @beta */
 export interface RunJobsOptions {
-  /** Skips ahead exactly this far, and only runs the jobs that become due in that time. By default, it skips as far as necessary. */
+  /** Skips ahead exactly this far, and runs the jobs and scheduled runs that become due in that time. By default, it skips until no job is left. */
   readonly advanceBy?: Duration | undefined;
 }
 
@@ -33,7 +33,10 @@ const SKIPS_MAX = 200;
 export async function runAttempt<Tx, Payload, Result, Checkpoint = undefined>(
   holdfast: Pick<JobCalls<Tx>, 'defineJob'>,
   handler: (payload: Payload, job: Job<Tx, Checkpoint>) => Result,
-  options: RunAttemptOptions<NoInfer<Payload>, Checkpoint>,
+  options: NoInfer<
+    RunAttemptOptions<Payload, Checkpoint> &
+      (undefined extends Checkpoint ? unknown : { readonly checkpoint: Checkpoint })
+  >,
 ): Promise<AsJson<Awaited<Result>>> {
   if (typeof handler !== 'function')
     throw invalidArgument('Expected runAttempt(holdfast, (payload, job) => …, { payload }).');
@@ -95,7 +98,9 @@ export async function runJobs(
       );
     for (const name of Object.keys(total) as (keyof typeof total)[]) total[name] += counts[name];
     const next = await calendar.findNext(nowMs);
-    const nextMs = Math.min(next?.dueAtMs ?? Infinity, untilMs);
+    // A schedule never ends, so it only counts if the test has said how far to go.
+    const nextRunMs = advanceBy === undefined ? Infinity : await calendar.findNextRun(nowMs);
+    const nextMs = Math.min(next?.dueAtMs ?? Infinity, nextRunMs, untilMs);
     if (nextMs === Infinity || nowMs >= untilMs) return total;
     if (advanceBy === undefined && skips === SKIPS_MAX)
       throw invalidArgument(

@@ -75,7 +75,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.deepEqual(ran.sort(), ids);
   },
 
-  async 'at the timeout, a job that has committed is handed over and resumes in the next call'({
+  async 'at the timeout, a job that has saved a checkpoint is handed over and resumes in the next call'({
     holdfast,
   }) {
     const signals: AbortSignal[] = [];
@@ -96,7 +96,12 @@ export const DUE_JOB_CASES: Case[] = cases([], {
 
   async "a job that can't finish within a call uses up a retry"({ holdfast, own, untilJob }) {
     const started = new Stop();
-    const jobs = holdfast.defineJob(JOB, started.wait, { ...ON_DEMAND, retries: 0 });
+    // Saving the same checkpoint again isn't progress.
+    const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(null).then(started.wait), {
+      ...ON_DEMAND,
+      retries: 0,
+      initialCheckpoint: null,
+    });
     await jobs.enqueue(undefined, { id: 'a' });
     // The job has to start in the first fifth of the call, even on a busy machine.
     const result = holdfast.runDueJobs({ timeout: '15s' });
@@ -164,6 +169,18 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     const counts = (await Promise.all(calls)).map(({ completed }) => completed);
     assert.deepEqual(counts.sort(), [0, 1]);
     await scene.expectRows('ran');
+  },
+
+  async 'a scheduled run starts while runDueJobs is waiting for a long job'({ holdfast }) {
+    const [running, ran] = [new Stop(), new Stop()];
+    await holdfast.defineJob(JOB, running.wait, ON_DEMAND).enqueue();
+    const result = holdfast.runDueJobs();
+    await running.reached;
+    const schedule = holdfast.defineJob('tick', ran.wait, { cron: '* * * * * *', ...ON_DEMAND });
+    await Promise.race([ran.reached, result.then(fail)]);
+    await schedule.stop({ drain: 0 });
+    running.release();
+    await result;
   },
 
   async 'runDueJobs waits out a brief outage, and throws if it lasts until the timeout'({

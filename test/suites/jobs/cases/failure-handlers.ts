@@ -144,13 +144,14 @@ export const FAILURE_HANDLER_CASES: Case[] = [
     async 'an onFailure that throws NonRetryableError is not retried'({ holdfast, untilJob }) {
       let calls = 0;
       const onFailure = () => {
-        throw new NonRetryableError(`broken ${++calls}`);
+        throw new NonRetryableError(`broken ${++calls}\nsecond line`);
       };
       await holdfast
         .defineJob(JOB, fail, { retries: 0, onFailure })
         .enqueue(undefined, { id: 'a' });
-      assert.equal((await untilJob('a', 'failed')).failureHandler, 'failed');
-      assert.equal(calls, 1);
+      const job = await untilJob('a', 'failed');
+      assert.deepEqual([job.failureHandler, calls], ['failed', 1]);
+      assert.match(job.failureHandlerErrorDetail!, /broken 1\nsecond line/);
     },
 
     async 'retrying, cancelling, pruning, and the next job all wait for a pending onFailure'(

@@ -41,7 +41,7 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
   async 'the job also keeps retrying if it fails before it reaches the effect again'(scene) {
     const jobs = scene.holdfast.defineJob(
       JOB,
-      (_, job) => (job.attempt <= 4 ? job.effect('charge', fail, WINDOW) : fail()),
+      (_, job) => (job.attempt === 1 ? job.effect('charge', fail, WINDOW) : fail()),
       { backoff: '1ms' },
     );
     await jobs.enqueue(undefined, { id: 'a' });
@@ -74,6 +74,24 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     assert.equal((await untilJob('a', 'in-doubt')).effect, 'charge');
     const advice = /waiting for someone to resolve its effect.*Check with its provider/;
     await until('the advice', () => own.errorLogs.some((text) => advice.test(text)));
+  },
+
+  async 'a job that no longer reaches its effect also becomes in doubt when the window closes'(
+    scene,
+  ) {
+    const { tables } = scene.own;
+    const jobs = scene.holdfast.defineJob(
+      JOB,
+      async (_, job) => {
+        if (job.attempt === 1) await job.effect('charge', fail, WINDOW);
+        const close = { where: { key: tables.keyOf('charge') }, set: { retryable_until: 1 } };
+        await tables.run([update('effects', close)], {});
+        fail();
+      },
+      { backoff: '1ms' },
+    );
+    await jobs.enqueue(undefined, { id: 'a' });
+    assert.equal((await scene.untilJob('a', 'in-doubt')).effect, 'charge');
   },
 
   async "a longer idempotentFor in a later call doesn't extend the window"({ holdfast }) {

@@ -1,5 +1,6 @@
 /** At most one unfinished job has each `uniqueKey`. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { fails } from '../../database/scene.ts';
 import { KEY } from '../keys.ts';
@@ -185,9 +186,11 @@ export const UNIQUE_KEY_CASES: Case[] = [
         throw new HoldfastError('unavailable', 'no response', { outcome: 'unknown' });
       });
       const jobs = scene.holdfast.defineJob(JOB);
-      assert.deepEqual(await jobs.enqueue(undefined, UNIQUE), { id: 'first', created: false });
+      const options = { id: 'late', ...UNIQUE };
+      assert.deepEqual(await jobs.enqueue(undefined, options), { id: 'first', created: false });
       await scene.holdfast.jobs.cancel(JOB, 'first');
       assert.deepEqual(await sendLate(), [0]);
+      assert.deepEqual(await jobs.enqueue(undefined, options), { id: 'late', created: true });
     },
   }),
 
@@ -202,6 +205,23 @@ export const UNIQUE_KEY_CASES: Case[] = [
         running.release();
         await scene.untilJob('a', 'completed');
       });
+    },
+
+    async 'two transactions that wait for a key both commit after its owner rolls back'(scene) {
+      const { client } = scene.own;
+      const jobs = scene.holdfast.defineJob(JOB);
+      const enqueue = (tx: unknown) => jobs.enqueue(undefined, { ...UNIQUE, tx });
+      const owner = new Stop();
+      const rolledBack = assert.rejects(
+        client.transact((tx) => enqueue(tx).then(owner.wait).then(fail)),
+        /bad line/,
+      );
+      await owner.reached;
+      const waiters = ['a', 'b'].map(() => client.transact(async (tx) => void (await enqueue(tx))));
+      await sleep(1_000);
+      owner.release();
+      await Promise.all([rolledBack, ...waiters]);
+      assert.equal((await scene.holdfast.jobs.list()).items.length, 1);
     },
 
     async "a duplicate that's newer than the transaction's snapshot doesn't abort it"(scene) {

@@ -10,6 +10,10 @@ import { HiddenData, jsonCell, LongText } from '../records.tsx';
 
 const DATA: readonly Column<JobData>[] = [
   { title: 'Error', cell: ({ errorDetail }) => errorDetail && <pre>{errorDetail}</pre> },
+  {
+    title: 'Error in onFailure',
+    cell: ({ failureHandlerErrorDetail: text }) => text && <pre>{text}</pre>,
+  },
   { title: 'Payload', cell: payloadCell },
   { title: 'Checkpoint', cell: ({ checkpoint }) => jsonCell(checkpoint) },
   { title: 'Result', cell: ({ result, resultExcerpt }) => valueCell(result, resultExcerpt) },

@@ -70,7 +70,7 @@ const DETAILS: Columns<JobDetails> = {
   ...COLUMNS,
   CAUSE: describeCause,
   'FAILURE HANDLER': (job) => job.failureHandler,
-  'FAILURE HANDLER ERROR': (job) => job.failureHandlerError,
+  'FAILURE HANDLER ERROR': (job) => job.failureHandlerErrorDetail ?? job.failureHandlerError,
   ENQUEUED: (job) => new Date(job.enqueuedAtMs).toJSON(),
   CRASHES: (job) => job.crashes || undefined,
   DUE: formatDueTime,

@@ -66,7 +66,7 @@ export async function runStatement(place: Place, statement: Statement): Promise<
     case 'count':
       return await countRows(query, statement);
     case 'insert':
-      return (await query(insertSql(place, statement))).changed;
+      return await insertRows(place, statement);
     case 'put':
       return await query(putSql(statement));
     case 'update':
@@ -133,6 +133,28 @@ async function countRows(query: Query, statement: Of<'count'>): Promise<AnyRow[]
     from: sql.groups(statement, sourceSql(statement)),
   });
   return rows.map((row) => parseRow(row, sql.types));
+}
+
+/**
+ * If two inserts are waiting for the same unique key and its transaction rolls back, InnoDB reports a deadlock and rolls back
+ * one of them too. A named lock makes sure that only one insert at a time waits in the index.
+ */
+async function insertRows(place: Place, statement: Of<'insert'>): Promise<number> {
+  const { query } = place;
+  const { rows } = statement;
+  const insert = async () => (await query(insertSql(place, statement))).changed;
+  if (rows.length > 1 || !rows[0]!.unique_hash) return await insert();
+  const lock = lockNameSql(rows[0]!.unique_hash as string);
+  if ((await selectValue(query, `get_lock(${lock}, @@innodb_lock_wait_timeout)`)) !== '1')
+    throw new HoldfastError(
+      'conflict',
+      'Timed out waiting for another transaction that is enqueuing a job with the same unique key.',
+    );
+  try {
+    return await insert();
+  } finally {
+    await selectValue(query, `release_lock(${lock})`).catch(() => {});
+  }
 }
 
 /**

@@ -124,6 +124,7 @@ export async function getJob(
     checkpoint: decodeValue(row.checkpoint),
     result: await read('result'),
     errorDetail: row.error_detail ?? undefined,
+    failureHandlerErrorDetail: row.failure_handler_error_detail ?? undefined,
   };
 }
 

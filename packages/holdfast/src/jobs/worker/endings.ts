@@ -47,6 +47,7 @@ export const TAKEN_COLUMNS = [
   'ordering_key',
   'ordering_hash',
   'unique_hash',
+  'uses_idempotent_for',
   ...ATTEMPT_COLUMNS,
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
@@ -150,6 +151,7 @@ function afterFailureHandler(row: TakenJob): JobChange {
     state: 'failed',
     failure_handler: 'completed',
     failure_handler_error: null,
+    failure_handler_error_detail: null,
     attempts: row.attempts - 1,
     ...restoreAtMostOnce(row),
   };
@@ -157,7 +159,7 @@ function afterFailureHandler(row: TakenJob): JobChange {
 
 /**
  * Keeps a job retrying after it has run out of its default retries, for as long as the provider would deduplicate its unanswered
- * calls. This asks the effects table, because the attempt may have timed out mid-call, or failed before it reached the effect.
+ * calls, and marks it as in doubt after that. This asks the effects table, because the attempt may have timed out mid-call, or failed before it reached the effect.
  */
 export async function retryWhileDeduplicated(
   subject: Subject,
@@ -169,8 +171,11 @@ export async function retryWhileDeduplicated(
   if (ending.kind !== 'error' || !canRetryHelp(ending.error)) return change;
   const calls = await findOpenCalls(tables, row, FOR_EVER);
   const nowMs = tables.now();
-  if (calls.length === 0 || !calls.every((call) => isRetryable(call, nowMs))) return change;
-  // The attempt that runs when the window closes marks the job as in doubt.
+  if (calls.every((call) => call.retryable_until === null)) return change;
+  const closed = calls.find((call) => !isRetryable(call, nowMs));
+  if (closed)
+    return { ...change, state: 'in-doubt', effect_id: closed.id, due_at: tables.calendarNow() };
+  // A backoff must not delay the job's report that it's in doubt.
   const leftMs = Math.min(...calls.map((call) => call.retryable_until!)) - nowMs;
   return { ...change, effect_id: null, ...toBackingOff(subject, leftMs) };
 }

@@ -32,3 +32,8 @@ export function toCheckpointed(
   const { failures, crashes } = checkpoint === start.checkpoint ? start : PROGRESS;
   return { checkpoint, recent_checkpoints, failures, crashes };
 }
+
+/** Whether a change from `toCheckpointed` saves a checkpoint that the job hasn't reached before. */
+export function isNewCheckpoint({ recent_checkpoints }: JobChange): boolean {
+  return Boolean(recent_checkpoints);
+}

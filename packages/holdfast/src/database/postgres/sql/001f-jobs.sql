@@ -49,11 +49,13 @@ create table holdfast_guard.jobs (
   history text,
   progress bigint,
   erases_payload boolean,
+  uses_idempotent_for boolean,
   unique_key text collate "C",
   unique_hash uuid,
   has_failure_handler boolean,
   failure_handler text collate "C",
   failure_handler_error text,
+  failure_handler_error_detail text,
   large_payload text,
   large_result text
 );
@@ -308,7 +310,8 @@ begin
       order by due_at, id limit (request -> 'limit')::integer for update skip locked))
     returning key, name, id, state, payload, checkpoint, recent_checkpoints, error, enqueue_id, attempt_id, commits, attempts,
       failures, crashes, holder, at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, payload_hash,
-      ordering_key, ordering_hash, unique_hash, history, erases_payload, has_failure_handler, failure_handler, due_at)
+      ordering_key, ordering_hash, unique_hash, history, erases_payload, has_failure_handler, failure_handler,
+      uses_idempotent_for, due_at)
   select count(*), json_strip_nulls(json_agg(taken order by due_at, id)) into counted, found_rows from taken;
   return case when octet_length(found_rows) <= (request -> 'bytesMax')::integer then found_rows else counted::text end;
 end
