@@ -306,9 +306,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   test('refuses a worker and a schedule', async () => {
     const { holdfast } = await open();
     expect(() => holdfast.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
-    expect(() => holdfast.schedule('b', '0 2 * * *', work)).toThrow(
-      'deduplicate runs with holdfast.withIdempotencyKey',
-    );
+    expect(() => holdfast.schedule('b', '0 2 * * *', work)).toThrow('awaits holdfast.runDueJobs()');
   });
 
   test('hands its job over when the last caller has given up', async () => {

@@ -94,7 +94,12 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.deepEqual(await holdfast.runDueJobs(), { ...NOTHING, completed: 1 });
   },
 
-  async "a job that can't finish within a call uses up a retry"({ holdfast, own, untilJob }) {
+  async "a job that can't finish within a call uses up a retry"({
+    holdfast,
+    own,
+    untilJob,
+    changeRow,
+  }) {
     const started = new Stop();
     // Saving the same checkpoint again isn't progress.
     const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(null).then(started.wait), {
@@ -103,6 +108,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
       initialCheckpoint: null,
     });
     await jobs.enqueue(undefined, { id: 'a' });
+    await changeRow('a', { checkpoint: 'null' });
     // The job has to start in the first fifth of the call, even on a busy machine.
     const result = holdfast.runDueJobs({ timeout: '15s' });
     await started.reached;
