@@ -26,8 +26,8 @@ export const SCHEDULE = 'report';
 const SNOOZE_MS = 3_000;
 const SLEEP_MS = 2_500;
 const EFFECT_TIMEOUT_MS = 2_000;
-/** A provider that's down fails more requests than the default retries allow. */
-const OUTAGE_REQUESTS = 5;
+/** An idempotent effect makes three requests per attempt, so this outlasts the four attempts that a job gets by default. */
+const OUTAGE_REQUESTS = 13;
 
 export async function startReplica(
   world: World,
