@@ -26,7 +26,7 @@ export const SCHEDULE = 'report';
 const SNOOZE_MS = 3_000;
 const SLEEP_MS = 2_500;
 const EFFECT_TIMEOUT_MS = 2_000;
-/** An idempotent effect makes three requests per attempt, so this outlasts the four attempts that a job gets by default. */
+/** An idempotent effect makes three requests per attempt, so this is longer than the four attempts that a job gets by default. */
 const OUTAGE_REQUESTS = 13;
 
 export async function startReplica(
