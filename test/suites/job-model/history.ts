@@ -90,7 +90,7 @@ export interface Job {
 }
 
 /** One call to a job's `onFailure` handler. */
-export interface FailureCall {
+interface FailureCall {
   readonly at: number;
   readonly effectsInDoubt: readonly string[];
 }

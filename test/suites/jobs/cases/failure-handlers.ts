@@ -186,6 +186,13 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       await scene.expectRows('failed a', 'ran');
     },
 
+    async 'a retry still needs force if a worker without atMostOnce ran onFailure'(scene) {
+      await giveUpWithoutWorker(scene);
+      scene.holdfast.defineJob(JOB, fail, { onFailure: scene.writing('failed') });
+      await scene.untilJob('a', 'failed');
+      await fails(scene.holdfast.jobs.retry(JOB, 'a'), 'conflict');
+    },
+
     async 'cancelling with force skips a pending onFailure'(scene) {
       await giveUpWithoutWorker(scene);
       await scene.holdfast.jobs.cancel(JOB, 'a', { force: true });
