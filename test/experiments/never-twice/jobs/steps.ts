@@ -13,6 +13,8 @@ const OCCASIONAL = /^(--|do 0|hello|select .*(utc_timestamp|strftime))/;
 const COMMIT = /\bcommit(Transaction)?\b/;
 const WRITE = /\b(insert|update|delete)\b/;
 const TAKE = /\bupdate (\S*jobs|\(select)/;
+/** SQLite's schema has triggers, whose text would be mistaken for updates. */
+const SETUP = /^\s*create /;
 const IDLE_MS = 3_000;
 const SILENCE_MS = 100;
 
@@ -88,6 +90,7 @@ export class Steps {
   }
 
   onRequest(request: string): void {
+    if (SETUP.test(request)) return;
     // On PostgreSQL, a routine runs the update that takes jobs.
     const text = request.replace('take jobs', 'update jobs');
     this.#requests++;
