@@ -142,7 +142,11 @@ export const FAILURE_PROMISES: Promises = {
 
 /** The periods in which the job was certainly waiting for `onFailure` at some moment. */
 function listOwed(history: History, job: Job): Period[] {
-  const interventions = [...cancelsOf(history, job), ...operationsOn(history, job, 'restart')];
+  // Until the handler's error is recorded, the job is still running, and operators' calls treat it that way.
+  const interventions = [
+    ...cancelsOf(history, job),
+    ...operationsOn(history, job, 'restart', 'retry'),
+  ];
   const givenUp = job.attempts.flatMap(({ began, error, settings }) => {
     if (error?.kind !== 'fatal' || !settings.hasOnFailure) return [];
     const [from, until] = [began - ROUND_TRIPS_MS, error.at + ROUND_TRIPS_MS];

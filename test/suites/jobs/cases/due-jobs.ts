@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { update } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails } from '../../database/scene.ts';
 import { keyed } from '../keys.ts';
-import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
 const NOTHING = { completed: 0, failed: 0, inDoubt: 0, rescheduled: 0, hasTimedOut: false };
 const ON_DEMAND = { worker: false } as const;
@@ -187,6 +187,23 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     await schedule.stop({ drain: 0 });
     running.release();
     await result;
+  },
+
+  async 'a job is given back if its claim is only confirmed after runDueJobs has returned'({
+    holdfast,
+    own,
+    untilJob,
+  }) {
+    const response = new Stop();
+    void own.once(TAKE, (send) => send().finally(response.wait));
+    await holdfast
+      .defineJob(JOB, fail, { ...ON_DEMAND, retries: 0 })
+      .enqueue(undefined, { id: 'a' });
+    const ended = holdfast.runDueJobs({ timeout: '5s' }).catch(() => {});
+    await response.reached;
+    await ended;
+    response.release();
+    assert.equal((await untilJob('a', 'waiting')).attempts, 0);
   },
 
   async 'runDueJobs waits out a brief outage, and throws if it lasts until the timeout'({
