@@ -162,6 +162,18 @@ export const UNIQUE_KEY_CASES: Case[] = [
       });
     },
 
+    async 'retryFailed reports an unknown outcome if it fails after retrying a job'(scene) {
+      await failInTurn(scene, 'a');
+      const abort = new AbortController();
+      void scene.own.once(/"kind":"count".*"unique_key"/, (send) => {
+        abort.abort();
+        return send();
+      });
+      const retried = scene.holdfast.jobs.retryFailed({ name: JOB, signal: abort.signal });
+      await fails(retried, 'cancelled', 'unknown');
+      await scene.untilJob('a', 'waiting');
+    },
+
     async 'retryFailed also respects unique keys when it includes ordered jobs'(scene) {
       await failInTurn(scene, 'ab', KEY);
       assert.deepEqual(await scene.holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true }), {

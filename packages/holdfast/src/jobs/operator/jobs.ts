@@ -196,14 +196,19 @@ export async function retryFailed(
   };
   const set = toResumed(tables);
   const unordered = { ...failed, ordering_hash: null };
-  // An in-doubt job still holds its keys, so no newer job can have run.
-  const retried =
-    (options.includeOrdered ? await requeueInOrder(tables, ordered, limits) : 0) +
-    (await changeAll(tables, { where: inDoubt, set }, limits)) +
-    (await changeAll(tables, { where: { ...unordered, unique_key: null }, set }, limits)) +
-    (await retryUniqueJobs(tables, unordered, limits));
   const left = { ...(options.includeOrdered ? failed : unordered), unique_key: ANY_KEY };
-  return { retried, skipped: { ...skipped, uniqueKey: await countSkipped(left) } };
+  try {
+    // An in-doubt job still holds its keys, so no newer job can have run.
+    const retried =
+      (options.includeOrdered ? await requeueInOrder(tables, ordered, limits) : 0) +
+      (await changeAll(tables, { where: inDoubt, set }, limits)) +
+      (await changeAll(tables, { where: { ...unordered, unique_key: null }, set }, limits)) +
+      (await retryUniqueJobs(tables, unordered, limits));
+    return { retried, skipped: { ...skipped, uniqueKey: await countSkipped(left) } };
+  } catch (error) {
+    // Earlier statements may already have retried some of the jobs.
+    throw withOutcome(error, 'unknown');
+  }
 }
 
 /** Each job has its own retention and its own `keepPayload`, so jobs that differ in those are cancelled separately. */
@@ -220,7 +225,9 @@ async function cancelFailed(
   let total = 0;
   for (const { count: _count, ...group } of groups) {
     const set = { ...toCancelled(tables, group), ...eraseIfAsked(group) };
-    total += await changeAll(tables, { where: { ...failed, ...group }, set }, limits);
+    total += await changeAll(tables, { where: { ...failed, ...group }, set }, limits).catch(
+      (error) => Promise.reject(withOutcome(error, 'unknown')),
+    );
   }
   return total;
 }

@@ -3,7 +3,7 @@
  * states.
  */
 import { LATE_MS_MAX } from '../../client/schedule/expression.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type {
   DatabaseScheduleReport,
   DatabaseSchedules,
@@ -89,7 +89,11 @@ export async function trigger(
     }
     if (run.state !== 'completed') await resumeJob(tables, run, waits);
     const parent = { name, id: run.id };
-    const counts = await retryFailed(tables, { ...waits, includeOrdered, parent });
+    const counts = await retryFailed(tables, { ...waits, includeOrdered, parent }).catch(
+      (error) => {
+        throw run.state === 'completed' ? error : withOutcome(error, 'unknown');
+      },
+    );
     return { id: run.id, isExtra: false, ...counts };
   }
   if (!extra) {
