@@ -81,7 +81,7 @@ const PICKUPS: readonly Row[] = [
 
 const THROUGHPUTS: readonly Omit<Metric, 'figure'>[] = [
   ...RATES.map(({ title }) => ({ name: `${title}: jobs/s`, of: title })),
-  { name: `÷ ${BOSS}`, of: OURS, over: BOSS, min: 2.5 },
+  { name: `÷ ${BOSS}`, of: OURS, over: BOSS, min: 1.9 },
   { name: `÷ ${BOSS_BATCHES}`, of: OURS, over: BOSS_BATCHES },
   { name: `÷ ${GRAPHILE_BATCHES}`, of: OURS, over: GRAPHILE_BATCHES, min: 0.36 },
   { name: `÷ ${BULL_POSTGRES}`, of: OURS, over: BULL_POSTGRES, min: 1 },

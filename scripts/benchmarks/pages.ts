@@ -29,9 +29,13 @@ const ON_REDIS = {
 };
 const QUEUES = {
   'Holdfast, fenced': 'Holdfast (fenced)',
+  'Holdfast, unfenced': 'Holdfast (unfenced)',
   'pg-boss, fenced': 'pg-boss with transactions (fenced)',
   'pg-boss, unfenced': 'pg-boss in batches (unfenced)',
-  'Graphile, unfenced': 'Graphile Worker in batches (unfenced)',
+  'Graphile, batches': 'Graphile Worker in batches (unfenced)',
+  'Graphile, defaults': 'Graphile Worker with its defaults (unfenced)',
+  'BullMQ, PostgreSQL': 'BullMQ on PostgreSQL (unfenced)',
+  'BullMQ, Redis': 'BullMQ on Redis without persistence (unfenced)',
 };
 const CONTENDERS = { ...ON_REDIS, 'redlock, retry 5 ms': 'redlock, 5 ms' };
 
@@ -128,9 +132,9 @@ ${METHOD}
 
 ${networkSection()}${targetsSection()}## Jobs
 
-![Jobs per second for Holdfast, pg-boss, and Graphile Worker](charts/jobs.svg)
+![Jobs per second for Holdfast, pg-boss, Graphile Worker, and BullMQ](charts/jobs.svg)
 
-Measured with ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')} over loopback. Each job inserts one row in a transaction. A *fenced* job is marked as completed in that same transaction, so a worker that wakes up from a freeze can't insert the row a second time.
+Measured with ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker', 'jobs/bullmq')} over loopback. Each job inserts one row in a transaction. A *fenced* job is marked as completed in that same transaction, so a worker that wakes up from a freeze can't insert the row a second time. Graphile Worker and BullMQ are always unfenced, and Redis runs without persistence.
 
 When one process enqueues a job, a Holdfast worker in another process starts it after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker. Both numbers are medians, measured from the call that enqueues the job.
 

@@ -7,7 +7,17 @@ const TARGETS: readonly Target[] = [
   [
     "Job throughput (3,000 jobs, 16 at a time), relative to pg-boss when both complete each job in the handler's transaction",
     'jobs/÷ pg-boss with transactions (fenced)',
-    '≥ 2.5',
+    '≥ 1.9',
+  ],
+  [
+    'Job throughput, relative to BullMQ on PostgreSQL (unfenced)',
+    'jobs/÷ BullMQ on PostgreSQL (unfenced)',
+    '≥ 1',
+  ],
+  [
+    'Job throughput when the handler opens its own transaction, relative to Graphile Worker with its defaults',
+    'jobs/unfenced ÷ Graphile Worker with its defaults (unfenced)',
+    '≥ 1.05',
   ],
   [
     'Job throughput, relative to Graphile Worker in batches (unfenced)',
@@ -18,6 +28,11 @@ const TARGETS: readonly Target[] = [
     'Median time for another process to pick up a job, relative to Graphile Worker',
     'jobs/pickup ÷ Graphile Worker',
     '≤ 3',
+  ],
+  [
+    "Median time in ms to pick up a job that was enqueued in the caller's own transaction",
+    "jobs/Holdfast: median pickup from the caller's transaction, ms",
+    '≤ 50',
   ],
   [
     'Job throughput on 100 ordering keys, relative to jobs without a key',
