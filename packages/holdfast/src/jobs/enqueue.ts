@@ -137,7 +137,7 @@ export async function storeJobs(
 /**
  * Returns a function that sends one call's inserts. After a lost response or a partial count, we don't know which of the jobs
  * were stored. Inserting them again is only harmless while their rows would still be there. The function adds a row's key to
- * `unanswered` if its insert gets no response.
+ * `unanswered` if the response to its insert is lost.
  */
 function createInserter(
   tables: Tables,

@@ -1,6 +1,6 @@
 /**
  * Keeps a job's last attempts in its row. The write that ends an attempt adds the entry, so that
- * doesn't take an extra round trip. A running or completed attempt needs no entry, because the
+ * doesn't take an extra round trip. A running or completed attempt doesn't need an entry, because the
  * row's other columns already describe it.
  */
 import type { JobAttempt } from '../model/jobs.ts';

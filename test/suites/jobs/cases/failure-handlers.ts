@@ -232,7 +232,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       const { failures, onFailure } = recordFailures(scene);
       const jobs = holdfast.defineJob(
         JOB,
-        // The handler hides the doubt behind its own error.
+        // The handler replaces the in-doubt error with its own.
         (_, job) => (job.id === 'doubt' ? job.effect('charge', fail).catch(fail) : hang()),
         { retries: 0, onFailure },
       );

@@ -20,7 +20,7 @@ function untilAttempts({ holdfast }: Scene, count: number) {
 }
 
 export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
-  async 'a job outlasts a provider outage, keeps its ordering key, and is reported as stalled'(
+  async 'a job survives a provider outage, keeps its ordering key, and is reported as stalled'(
     scene,
   ) {
     let isDown = true;
