@@ -148,7 +148,7 @@ describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)'
       expect(await billDuringOutage('6h')).toEqual({ state: 'completed', keys: 1, saved: 1 });
     });
 
-    test('is in doubt if the outage survives the window', async () => {
+    test('is in doubt if the outage lasts longer than the window', async () => {
       expect(await billDuringOutage('24h')).toEqual({ state: 'in-doubt', keys: 1, saved: 0 });
     });
 

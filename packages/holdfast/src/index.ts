@@ -63,7 +63,6 @@ export type {
   JobEntry,
   JobHandle,
   JobOptions,
-  JobTypeOptions,
   RunDueJobsOptions,
   RunDueJobsResult,
   StopOptions,
@@ -82,7 +81,6 @@ export {
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type {
   BulkRetryResult,
-  CancelOptions,
   DatabaseScheduleReport,
   DatabaseSchedules,
   EffectDetails,

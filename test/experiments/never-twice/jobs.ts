@@ -34,7 +34,7 @@ const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
 export const experiment: Experiment = {
   about:
-    'jobs store each page once, and onFailure commits once, despite a fault at any step (--database NAME, --case PATTERN)',
+    'each page and each onFailure commits once despite any fault (--database NAME, --case PATTERN)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };

@@ -209,20 +209,8 @@ export interface EnqueueManyResult {
   readonly created: number;
 }
 
-/** The options that also apply in a process that only enqueues jobs. */
-export interface JobTypeOptions {
-  /**
-   * Whether a finished job keeps its payload until the job is pruned. With `false`, the payload is erased as soon as the job
-   * completes or is cancelled, and the job's history leaves out error messages. A failed job keeps its payload, so that you can retry it.
-   * @beta
-   * @default true
-   */
-  readonly keepPayload?: boolean | undefined;
-}
-
 /** Options for `defineJob`. */
-export interface JobOptions<Checkpoint = unknown, Tx = unknown, Payload = unknown>
-  extends JobTypeOptions {
+export interface JobOptions<Checkpoint = unknown, Tx = unknown, Payload = unknown> {
   /** What `job.checkpoint` is until the job saves one, as JSON. It enables `job.saveCheckpoint`, and gives checkpoints their type. */
   readonly initialCheckpoint?: Checkpoint | undefined;
   /** The maximum number of jobs of this type that each process runs at once. @default 5 */
@@ -257,6 +245,13 @@ export interface JobOptions<Checkpoint = unknown, Tx = unknown, Payload = unknow
    * with the same ordering key. The process can then exit on its own.
    */
   readonly worker?: boolean | undefined;
+  /**
+   * Whether a finished job keeps its payload until the job is pruned. With `false`, the payload is erased as soon as the job
+   * completes or is cancelled, and the job's history leaves out error messages. A failed job keeps its payload, so that you can retry it.
+   * @beta
+   * @default true
+   */
+  readonly keepPayload?: boolean | undefined;
   /**
    * Runs when a job finally fails, including after a timeout or its last crash, on whichever worker is alive. Its writes through
    * `tx` commit exactly once, in the transaction that marks the job as failed. It doesn't run for a cancelled or in-doubt job.
@@ -456,7 +451,7 @@ export interface JobCalls<Tx> extends JobOperations {
    */
   defineJob<Payload = void, Result = unknown, Checkpoint = undefined>(
     name: string,
-    options?: JobTypeOptions,
+    options?: Pick<JobOptions, 'keepPayload'>,
   ): JobHandle<Tx, Payload, Result, Checkpoint>;
   // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
   /**

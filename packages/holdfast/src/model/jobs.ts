@@ -198,11 +198,6 @@ export interface RetryOptions extends DatabaseWaitOptions {
   readonly force?: boolean | undefined;
 }
 
-export interface CancelOptions extends DatabaseWaitOptions {
-  /** Cancels the job even if its `onFailure` handler is pending, so that the handler never runs. @beta */
-  readonly force?: boolean | undefined;
-}
-
 export interface BulkRetryOptions extends DatabaseWaitOptions {
   /**
    * Also retries failed jobs that have an ordering key. They run in their original order, after the
@@ -262,7 +257,14 @@ export interface Jobs {
   /** Runs a job again from its last checkpoint, like `retry`, but also aborts a running attempt, even one that hangs. */
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** Cancels a job, so that it can't commit anything more or start an effect. `retry` undoes this, unless the job's type has `keepPayload: false`. */
-  cancel(name: string, id: string, options?: CancelOptions): Promise<void>;
+  cancel(
+    name: string,
+    id: string,
+    options?: DatabaseWaitOptions & {
+      /** Cancels the job even if its `onFailure` handler is pending, so that the handler never runs. @beta */
+      readonly force?: boolean | undefined;
+    },
+  ): Promise<void>;
   /**
    * Retries failed and in-doubt jobs, and returns how many it retried and skipped. It skips
    * `atMostOnce` jobs, and jobs whose unique key is taken. Unless you pass `includeOrdered`, it also skips failed jobs that have an

@@ -20,7 +20,7 @@ const CREATE_TICKET_INDEX = `create index if not exists main.holdfast_jobs_ticke
 
 /**
  * SQLite rewrites a whole row on every update, so a large payload would slow down each of its job's checkpoints. These triggers
- * keep it in a table of its own, and leave an empty string in `large_payload`.
+ * keep it in a separate table, and leave an empty string in `large_payload`.
  */
 const CREATE_PAYLOAD_TABLE = `
   create table if not exists main.holdfast_job_payloads (key text primary key, payload text);

@@ -2,7 +2,7 @@
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import type { Job, JobOptions, JobTypeOptions } from '../calls.ts';
+import type { Job, JobOptions } from '../calls.ts';
 import type { JobChange } from '../job-rows.ts';
 import { encodeValue } from '../values.ts';
 
@@ -47,7 +47,7 @@ const BACKOFF_MS_MAX = 3_600_000;
 export function toStoredOptions({
   keepPayload,
   onFailure,
-}: JobTypeOptions & Pick<JobOptions, 'onFailure'>): JobChange {
+}: Pick<JobOptions, 'keepPayload' | 'onFailure'>): JobChange {
   return {
     erases_payload: keepPayload === false || null,
     has_failure_handler: onFailure !== undefined || null,
