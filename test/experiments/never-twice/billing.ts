@@ -56,7 +56,13 @@ async function prove(stage: Stage): Promise<void> {
       stage.prove(
         title,
         async (scene) => {
-          const counts = await phase(new Shop(scene, mode), seededRandom(stage.context.seed + at));
+          // By default, a job with a key retries for 23 hours, which would leave the operator nothing to resolve. The other
+          // phases with keys use that default.
+          const retries = phase === billWithOperator && mode === 'key' ? 3 : undefined;
+          const counts = await phase(
+            new Shop(scene, mode, retries),
+            seededRandom(stage.context.seed + at),
+          );
           return Object.fromEntries(
             Object.entries(counts).map(([name, count]) => [`${title}: ${name}`, count]),
           );

@@ -14,7 +14,7 @@ import { Tools } from './tools.ts';
 
 export const BILLING_MS_MAX = 300_000;
 const CUSTOMERS = 500;
-/** More calls than a job with a key makes in all its retries. */
+/** More calls than a job with a key makes if it's limited to three retries. */
 const MANY_LOSSES = 40;
 
 export class Shop {
@@ -36,7 +36,7 @@ export class Shop {
   /** The charges about which the provider can say nothing yet. */
   readonly #pending = new Set<string>();
 
-  constructor(scene: Scene, mode: Charge['mode']) {
+  constructor(scene: Scene, mode: Charge['mode'], retries?: number) {
     this.scene = scene;
     this.mode = mode;
     this.customers = scene.listIds(CUSTOMERS, '2027-01');
@@ -45,7 +45,7 @@ export class Shop {
     this.overlooked = this.customers[1]!;
     this.newsletter = { name: 'newsletter', id: `${scene.name}/newsletter` };
     this.fleet = new Fleet(scene, (worker) =>
-      worker.call('defineBilling', scene.name, this.customers, { mode }),
+      worker.call('defineBilling', scene.name, this.customers, { mode, retries }),
     );
     this.tools = new Tools(scene.place);
   }

@@ -49,6 +49,8 @@ export interface Charge {
   readonly killsWorkerIn?: 'call' | 'store';
 }
 
+type BillingPlan = Charge & { readonly retries?: number | undefined };
+
 export interface FailingExport {
   /** With `crash`, the job has `atMostOnce`, and its handler waits for the proof to kill the process. */
   readonly cause: 'error' | 'timeout' | 'crash';
@@ -76,8 +78,8 @@ export function createCalls(app: Application) {
   return {
     listSteps: () => steps.reached,
     stopAtNext: (step: string) => steps.stopAtNext(step),
-    defineBilling: (name: string, ids: readonly string[], payload: Charge) =>
-      defineBilling(app, { name, ids, payload }),
+    defineBilling: (name: string, ids: readonly string[], plan: BillingPlan) =>
+      defineBilling(app, { name, ids, plan }),
     defineReminders: () => holdfast.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
     defineImport: (name: string, options?: JobOptions<undefined>) =>
       void holdfast.defineJob(name, (payload: Import, job) => importPages(app, job, payload), {
@@ -183,10 +185,13 @@ async function failExport(
 /** All runs fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
 function defineBilling(
   app: Application,
-  { name, ids, payload }: { name: string; ids: readonly string[]; payload: Charge },
+  { name, ids, plan }: { name: string; ids: readonly string[]; plan: BillingPlan },
 ): void {
   const { holdfast } = app;
-  const invoices = holdfast.defineJob(name, (due: Charge, job) => chargeInJob(app, job, due));
+  const { retries, ...payload } = plan;
+  const invoices = holdfast.defineJob(name, (due: Charge, job) => chargeInJob(app, job, due), {
+    retries,
+  });
   holdfast.schedule('billing', { every: '15s' }, (tx) =>
     invoices.enqueueMany(
       ids.map((id) => ({ id, payload })),
