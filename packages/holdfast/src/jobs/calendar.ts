@@ -15,7 +15,7 @@ export function createCalendar(worker: Worker): JobCalendar {
   }
   return {
     now,
-    skipTo: (atMs) => tables.skip(Math.max(atMs - now(), 0)),
+    skipTo: (atMs) => tables.advanceTime(Math.max(atMs - now(), 0)),
     async findNext(afterMs) {
       const { namespace } = tables;
       const { names: name } = worker;
