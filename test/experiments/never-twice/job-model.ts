@@ -16,8 +16,8 @@ import { BUGS, type BugName } from './job-model/bugs.ts';
 import type { Task } from './job-model/worker.ts';
 
 const ACTIONS: Record<DatabaseName, number> = {
-  mongodb: 16_000,
-  sqlite: 80_000,
+  mongodb: 20_000,
+  sqlite: 100_000,
   mysql: 20_000,
   postgres: 20_000,
 };
