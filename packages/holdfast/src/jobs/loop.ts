@@ -54,6 +54,12 @@ export class Loop {
     return promise;
   }
 
+  /** Like `runOnce`, followed by `settle`. */
+  async runOrThrow(): Promise<void> {
+    await this.runOnce();
+    await this.settle();
+  }
+
   async finishRound(): Promise<void> {
     await this.#round;
   }

@@ -9,7 +9,7 @@ import { isTemporary } from './limits.ts';
 import type { Scheduler } from './schedules/scheduler.ts';
 import type { Attempt } from './worker/attempt.ts';
 import type { Interruption } from './worker/endings.ts';
-import type { Worker } from './worker/worker.ts';
+import { POLL_MS, type Worker } from './worker/worker.ts';
 
 interface Parts {
   readonly worker: Worker;
@@ -19,8 +19,11 @@ interface Parts {
 /** Jobs only start during this part of the timeout, so that the last ones have time to finish. */
 const TAKING_PART = 0.8;
 const RETRY_MS = 250;
-/** Scheduled runs can come due while a long job is running. */
-const CHECK_EVERY_MS = 1_000;
+/**
+ * Scheduled runs can come due while a long job is running. Each check also polls, and postpones the worker's own next poll, so
+ * checking a little sooner than the worker would keeps the two from doubling the queries.
+ */
+const CHECK_EVERY_MS = 0.9 * POLL_MS;
 const IN_TRANSACTION = 'Call runDueJobs after the transaction has committed';
 const NO_RESPONSE = new HoldfastError(
   'unavailable',

@@ -189,6 +189,19 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     await result;
   },
 
+  async 'runDueJobs waits for a running job whose type is being stopped'({ holdfast }) {
+    const running = new Stop();
+    const jobs = holdfast.defineJob(JOB, running.wait, ON_DEMAND);
+    await jobs.enqueue();
+    const result = holdfast.runDueJobs();
+    await running.reached;
+    const stopped = jobs.stop({ drain: '30s' });
+    // This is long enough for the call to check for work twice.
+    setTimeout(running.release, 3_000);
+    assert.deepEqual(await result, { ...NOTHING, completed: 1 });
+    await stopped;
+  },
+
   async 'a job is given back if its claim is only confirmed after runDueJobs has returned'({
     holdfast,
     own,

@@ -92,9 +92,8 @@ export class Timetable implements Selector {
     return this.#loop.runOnce();
   }
 
-  async catchUpOrThrow(): Promise<void> {
-    await this.#loop.runOnce();
-    await this.#loop.settle();
+  catchUpOrThrow(): Promise<void> {
+    return this.#loop.runOrThrow();
   }
 
   /**
