@@ -1,5 +1,6 @@
 /** `onFailure` runs once for each way a job can fail, and everything else waits for it. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Failure, NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
 import { fails } from '../../database/scene.ts';
 import { isBlocked, KEY, keyed } from '../keys.ts';
@@ -199,7 +200,9 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       assert.equal((await scene.untilJob('a', 'cancelled')).failureHandler, 'failed');
     },
 
-    async 'a worker without onFailure leaves it to one that has it'(scene) {
+    async 'a worker without onFailure leaves it to one that has it, even if that one is slower'(
+      scene,
+    ) {
       const [newer, busy] = [await scene.open(), new Stop()];
       const onFailure = scene.writing('failed a', newer);
       const jobs = newer.holdfast.defineJob(JOB, busy.wait, { concurrency: 1, onFailure });
@@ -214,6 +217,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       scene.holdfast.defineJob(JOB, fail, { retries: 0, backoff: 0 });
       await jobs.enqueue(undefined, { id: 'a' });
       await until('the older worker to leave the job', () => hasLeft);
+      newer.intercept = (_, send) => sleep(100).then(send);
       busy.release();
       assert.equal((await scene.untilJob('a', 'failed')).failureHandler, 'completed');
       await scene.expectRows('failed a');
