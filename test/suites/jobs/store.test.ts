@@ -235,6 +235,23 @@ function testRows(): void {
     expect(await listIds()).toEqual(['d', 'e']);
   });
 
+  test('setSome only changes the rows in which its column is null', async () => {
+    await run(
+      insert('jobs', [
+        job('a'),
+        job('b', { error: 'set', holder: 'old' }),
+        job('c', { error: 'set' }),
+      ]),
+    );
+    const change = {
+      set: { commits: 1 },
+      setSome: { whereNull: 'error', set: { holder: 'new' } },
+    } as const;
+    expect(await run(update('jobs', { where: waiting(), limit: 3, ...change }))).toBe(3);
+    const rows = await run(select('jobs', { where: waiting(), orderBy: ['id'] }));
+    expect(rows.map(({ holder }) => holder)).toEqual(['new', 'old', null]);
+  });
+
   test('racing takers each get rows, within their limit, and no row twice', async () => {
     await add(...range(100));
     const counts = await Promise.all(range(24).map(() => run(take(2))));

@@ -12,7 +12,6 @@ import { decodeValue } from './values.ts';
 /** The columns that `closeAttempt` needs. */
 export const ATTEMPT_COLUMNS = [
   'attempts',
-  'at_most_once',
   'holder',
   'started_at',
   'history',
@@ -25,8 +24,6 @@ export type AttemptRow = Pick<JobRow, (typeof ATTEMPT_COLUMNS)[number]>;
 export interface AttemptEnd extends Partial<Pick<JobRow, 'error' | 'error_detail'>> {
   readonly outcome: Exclude<JobAttempt['outcome'], 'running' | 'completed'>;
 }
-
-type Entry = JobAttempt & { readonly isAtMostOnce?: true };
 
 const ATTEMPTS_MAX = 10;
 const DETAIL_LENGTH_MAX = 1_000;
@@ -46,7 +43,6 @@ export function closeAttempt(
     const { error: _error, error_detail: _detail, ...others } = change;
     return {
       ...others,
-      ...restoreAtMostOnce(row),
       attempts: row.attempts - 1,
       ...(end.error && {
         failure_handler_error: end.error,
@@ -55,34 +51,22 @@ export function closeAttempt(
       ...(isFailed && { failure_handler: 'failed' }),
     };
   }
-  const entry = {
-    ...toEntry(row, end, tables.now()),
-    ...(row.at_most_once && { isAtMostOnce: true }),
-  };
-  const history = [...readEntries(row), entry].slice(-ATTEMPTS_MAX);
+  const history = [...readEntries(row), toEntry(row, end, tables.now())].slice(-ATTEMPTS_MAX);
   const closed = { ...change, history: JSON.stringify(history) };
   if (!isFailed || !row.has_failure_handler) return closed;
   return { ...closed, state: 'waiting', failure_handler: 'pending', failures: 0, crashes: 0 };
 }
 
-/**
- * Add this to any write that ends a pending `onFailure`. Taking a job stores the worker's own `atMostOnce` option, which may
- * have changed with a deploy. But whether a retry needs `force` depends on the option that the job's last attempt ran with.
- */
-export function restoreAtMostOnce(row: Pick<JobRow, 'history'>): JobChange {
-  return { at_most_once: readEntries(row).at(-1)?.isAtMostOnce === true };
-}
-
 /** Returns the job's last attempts, oldest first. */
 export function listAttempts(row: AttemptRow & Pick<JobRow, 'state' | 'updated_at'>): JobAttempt[] {
   const { state } = row;
-  const entries = readEntries(row).map(({ isAtMostOnce: _isAtMostOnce, ...entry }) => entry);
+  const entries = readEntries(row);
   if ((state !== 'running' && state !== 'completed') || isFailing(row)) return entries;
   const endedAtMs = state === 'completed' ? row.updated_at : undefined;
   return [...entries, toEntry(row, { outcome: state }, endedAtMs)].slice(-ATTEMPTS_MAX);
 }
 
-function readEntries({ history }: Pick<JobRow, 'history'>): Entry[] {
+function readEntries({ history }: Pick<JobRow, 'history'>): JobAttempt[] {
   return decodeValue(history) ?? [];
 }
 

@@ -434,3 +434,11 @@ export interface DatabaseSchedules {
   /** Deletes a schedule and its runs. Throws `conflict` if a running worker still defines it. */
   remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
 }
+
+/** Whether `keepPayload: false` has taken effect. A job that was cancelled because its effect was abandoned keeps its payload, since the effect can be reopened. */
+export function isPayloadErased({ keepsPayload, state, effect }: JobReport): boolean {
+  if (keepsPayload) return false;
+  return state === 'cancelled'
+    ? effect === undefined
+    : state === 'completed' || state === 'skipped';
+}

@@ -4,6 +4,7 @@
  */
 import {
   type EffectReport,
+  isPayloadErased,
   type JobCounts,
   type JobReport,
   type JobState,
@@ -111,14 +112,6 @@ export const ERASES_PAYLOAD =
   "This job's type has keepPayload: false, so cancelling the job erases its payload, and you won't be able to retry it.";
 export const ERASES_PAYLOADS =
   "Cancelling these jobs erases the payloads of the ones whose type has keepPayload: false, and you won't be able to retry those.";
-
-/** A job that was cancelled because its effect was abandoned keeps its payload, since the effect can be reopened. */
-export function isPayloadErased({ keepsPayload, state, effect }: JobReport): boolean {
-  if (keepsPayload) return false;
-  return state === 'cancelled'
-    ? effect === undefined
-    : state === 'completed' || state === 'skipped';
-}
 
 export const OUT_OF_ORDER =
   'Newer jobs with the same ordering key may already have run, and an older job could overwrite their changes.';

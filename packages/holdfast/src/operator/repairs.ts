@@ -4,15 +4,16 @@
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { JobOperations } from '../model/job-operations.ts';
-import type {
-  BulkRetryResult,
-  DatabaseWaitOptions,
-  EffectDetails,
-  EffectResolution,
-  JobDetails,
-  JobFilter,
-  JobId,
-  JobReport,
+import {
+  type BulkRetryResult,
+  type DatabaseWaitOptions,
+  type EffectDetails,
+  type EffectResolution,
+  isPayloadErased,
+  type JobDetails,
+  type JobFilter,
+  type JobId,
+  type JobReport,
 } from '../model/jobs.ts';
 import {
   adviseOnJob,
@@ -23,7 +24,6 @@ import {
   describeVersion,
   ERASES_PAYLOAD,
   ERASES_PAYLOADS,
-  isPayloadErased,
   mayRunOutOfOrder,
   OUT_OF_ORDER,
 } from './advice.ts';

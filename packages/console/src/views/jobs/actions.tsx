@@ -2,12 +2,11 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
-import type { JobReport } from '../../../../holdfast/src/model/jobs.ts';
+import { isPayloadErased, type JobReport } from '../../../../holdfast/src/model/jobs.ts';
 import {
   describeVersion,
   ERASES_PAYLOAD,
   ERASES_PAYLOADS,
-  isPayloadErased,
   isWaitingForKey,
   mayRunOutOfOrder,
   OUT_OF_ORDER,

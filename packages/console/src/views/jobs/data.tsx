@@ -1,7 +1,8 @@
 /** A job's payload, result, and error messages, which only appear after a click. */
+
 import type { ComponentChildren, JSX } from 'preact';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
-import { isPayloadErased } from '../../../../holdfast/src/operator/advice.ts';
+import { isPayloadErased } from '../../../../holdfast/src/model/jobs.ts';
 import type { JobData } from '../../../../holdfast/src/operator/console/protocol.ts';
 import { type Excerpt, formatSize } from '../../../../holdfast/src/operator/excerpts.ts';
 import { program, read } from '../../api.ts';

@@ -2,12 +2,11 @@
 import type { JSX } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
-import type { JobId } from '../../../../holdfast/src/model/jobs.ts';
+import { isPayloadErased, type JobId } from '../../../../holdfast/src/model/jobs.ts';
 import {
   adviseOnJob,
   describeState,
   describeWaiting,
-  isPayloadErased,
   warnAboutHandler,
 } from '../../../../holdfast/src/operator/advice.ts';
 import { IfAllowed } from '../../actions.tsx';

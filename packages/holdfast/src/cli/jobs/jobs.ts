@@ -1,7 +1,7 @@
 /** `holdfast jobs`: lists and repairs the jobs in a guarded database. */
 import { InvalidArgumentError } from 'commander';
 import { invalidArgument } from '../../model/errors.ts';
-import type { JobDetails, JobId, JobReport } from '../../model/jobs.ts';
+import { isPayloadErased, type JobDetails, type JobId, type JobReport } from '../../model/jobs.ts';
 import {
   adviseOnJob,
   describeCause,
@@ -9,7 +9,6 @@ import {
   describeState,
   describeWaiting,
   findProgress,
-  isPayloadErased,
   JOB_STATES,
   warnAboutHandler,
 } from '../../operator/advice.ts';

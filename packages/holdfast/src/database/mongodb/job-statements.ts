@@ -155,16 +155,20 @@ export class JobCollection {
     return (await this.#collection.updateMany(filter, update, options)).matchedCount;
   }
 
-  /** No update operator sets a field only if it's null, so `setIfNull` takes a pipeline. */
-  #toUpdate({ set, setIfNull, increment }: Of<'update'>): object {
-    if (!setIfNull)
+  /** No update operator can check whether a field is null, so `setIfNull` and `setSome` take a pipeline. */
+  #toUpdate({ set, setIfNull, setSome, increment }: Of<'update'>): object {
+    if (!setIfNull && !setSome)
       return { $set: this.#toDocument(set), ...(increment && { $inc: { [increment]: 1 } }) };
     // In a pipeline, a string that starts with a dollar sign would be read as a field name.
     const literal = (column: string, value?: Value) => ({ $literal: this.#toValue(column, value) });
+    const isNull = (column: string) => ({ $eq: [{ $ifNull: [`$${column}`, null] }, null] });
     const $set = {
       ...toFields(Object.keys(set), (column) => literal(column, set[column])),
-      ...toFields(Object.keys(setIfNull), (column) => ({
-        $ifNull: [`$${column}`, literal(column, setIfNull[column])],
+      ...toFields(Object.keys(setIfNull ?? {}), (column) => ({
+        $ifNull: [`$${column}`, literal(column, setIfNull![column])],
+      })),
+      ...toFields(Object.keys(setSome?.set ?? {}), (column) => ({
+        $cond: [isNull(setSome!.whereNull), literal(column, setSome!.set[column]), `$${column}`],
       })),
       ...(increment && { [increment]: { $add: [`$${increment}`, 1] } }),
     };

@@ -39,8 +39,9 @@ const TAKE = {
   table: 'jobs',
   where: ['due_at', 'name', 'namespace', 'scheduled_at', 'state'],
   orderBy: ['due_at', 'id'],
-  set: ['at_most_once', 'attempt_id', 'holder', 'started_at', 'state', 'updated_at', 'worker'],
+  set: ['attempt_id', 'holder', 'started_at', 'state', 'updated_at', 'worker'],
   setIfNull: ['erases_payload', 'has_failure_handler', 'stalls_at'],
+  setSome: { whereNull: 'failure_handler', set: ['at_most_once'] },
   increment: 'attempts',
   returning: TAKEN_COLUMNS,
 };
@@ -56,9 +57,10 @@ export function isRowWrite(statement: Statement): statement is RowWrite {
     );
   }
   if (statement.kind !== 'update') return false;
-  const { table, where, set, limit, increment, setIfNull, returning } = statement;
+  const { table, where, set, limit, increment, setIfNull, setSome, returning } = statement;
   const columns = UPDATABLE[table];
-  if (!columns || !where.key || limit || increment || setIfNull || returning) return false;
+  if (!columns || !where.key || limit || increment || setIfNull || setSome || returning)
+    return false;
   // Lists, ranges, and null are all objects.
   const canCompare = (name: string) =>
     columns.where.includes(name) && typeof where[name] !== 'object';
@@ -88,12 +90,12 @@ export function writeRowsJson(writes: readonly RowWrite[]): string {
 /** Returns the argument for `take_jobs` if the statement is a worker's usual fetch, and `undefined` for any other. */
 export function takeJobsJson(statement: Statement, bytesMax: number): string | undefined {
   if (!isTake(statement)) return undefined;
-  const { where, set, setIfNull, limit } = statement;
+  const { where, set, setIfNull, setSome, limit } = statement;
   const { atMost } = where.due_at as { atMost: number };
   return toSafeJson({
     action: 'take jobs',
     where: toFields('jobs', { ...where, due_at: atMost }),
-    set: toFields('jobs', { ...set, ...setIfNull }),
+    set: toFields('jobs', { ...set, ...setIfNull, ...setSome?.set }),
     limit,
     bytesMax,
   });
@@ -121,9 +123,14 @@ export function openingSql(opening: readonly Statement[], idleMs: number): strin
 
 function isTake(statement: Statement): statement is Extract<Statement, { kind: 'update' }> {
   if (statement.kind !== 'update' || !statement.limit) return false;
-  const { table, where, orderBy, set, setIfNull = {}, increment, returning } = statement;
+  const { table, where, orderBy, set, setIfNull = {}, setSome, increment, returning } = statement;
   const columns = (row: object) => Object.keys(row).sort();
-  const changes = { set: columns(set), setIfNull: columns(setIfNull), increment };
+  const changes = {
+    set: columns(set),
+    setIfNull: columns(setIfNull),
+    setSome: setSome && { ...setSome, set: columns(setSome.set) },
+    increment,
+  };
   return isDeepStrictEqual({ table, where: columns(where), orderBy, ...changes, returning }, TAKE);
 }
 

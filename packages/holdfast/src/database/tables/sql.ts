@@ -46,13 +46,17 @@ export class TableSql {
     return columns.map((column) => this.#literal(column, row[column])).join();
   }
 
-  set({ set, setIfNull = {}, increment }: Pick<Change, 'set' | 'setIfNull' | 'increment'>): string {
+  set({ set, setIfNull = {}, setSome, increment }: Omit<Change, 'where'>): string {
     const { quote } = this.#syntax;
     const parts = Object.entries(set).map(
       ([column, value]) => `${quote(column)} = ${this.#literal(column, value)}`,
     );
     for (const [column, value] of Object.entries(setIfNull))
       parts.push(`${quote(column)} = coalesce(${quote(column)}, ${this.#literal(column, value)})`);
+    for (const [column, value] of Object.entries(setSome?.set ?? {}))
+      parts.push(
+        `${quote(column)} = case when ${quote(setSome!.whereNull)} is null then ${this.#literal(column, value)} else ${quote(column)} end`,
+      );
     if (increment) parts.push(`${quote(increment)} = ${quote(increment)} + 1`);
     return parts.join();
   }

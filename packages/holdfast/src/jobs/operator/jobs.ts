@@ -4,18 +4,19 @@
  */
 import { sleep } from '../../base/clock.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import type {
-  BulkRetryOptions,
-  BulkRetryResult,
-  DatabaseWaitOptions,
-  JobDetails,
-  JobFilter,
-  JobId,
-  Jobs,
-  RetryOptions,
+import {
+  type BulkRetryOptions,
+  type BulkRetryResult,
+  type DatabaseWaitOptions,
+  isPayloadErased,
+  type JobDetails,
+  type JobFilter,
+  type JobId,
+  type Jobs,
+  type RetryOptions,
 } from '../../model/jobs.ts';
 import type { OptionCheck } from '../../model/options.ts';
-import { closeAttempt, listAttempts, restoreAtMostOnce } from '../history.ts';
+import { closeAttempt, listAttempts } from '../history.ts';
 import type { Limits } from '../host.ts';
 import {
   ACTIVE,
@@ -94,9 +95,7 @@ export function operateJobs(worker: Worker): Jobs {
         if (isCancelledOnRequest(row)) return undefined;
         if (isFailing(row) && !options.force) return 'wait';
         const change = await prepareCancel(tables, row, limits);
-        return isFailing(row)
-          ? { ...change, ...SKIPPED_HANDLER, ...restoreAtMostOnce(row) }
-          : change;
+        return isFailing(row) ? { ...change, ...SKIPPED_HANDLER } : change;
       };
       const before = await decideJob(tables, { name, id, decide }, limits);
       if (before?.state === 'running') worker.abortAttempt(before, 'cancelled');
@@ -156,7 +155,7 @@ export async function resumeJob(
         job,
         "uses atMostOnce and has already started. If it's safe to run twice, confirm with `force`.",
       );
-    if (isCancelledOnRequest(row) && row.payload === null && row.payload_hash !== null)
+    if (isPayloadErased(reportJob(row, tables.now())))
       throw rejection(
         job,
         "can't be retried, because its type has keepPayload: false, and cancelling it erased its payload. Enqueue it again instead.",

@@ -8,7 +8,7 @@ import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
 import { isRetryable } from '../effects/rules.ts';
 import { describeFailure } from '../error-texts.ts';
-import { ATTEMPT_COLUMNS, type AttemptEnd, restoreAtMostOnce } from '../history.ts';
+import { ATTEMPT_COLUMNS, type AttemptEnd } from '../history.ts';
 import {
   afterCrash,
   afterHandOver,
@@ -39,6 +39,7 @@ export const TAKEN_COLUMNS = [
   'commits',
   'failures',
   'crashes',
+  'at_most_once',
   'scheduled_at',
   'stalls_at',
   'retention_ms',
@@ -153,7 +154,6 @@ function afterFailureHandler(row: TakenJob): JobChange {
     failure_handler_error: null,
     failure_handler_error_detail: null,
     attempts: row.attempts - 1,
-    ...restoreAtMostOnce(row),
   };
 }
 

@@ -31,6 +31,7 @@ const DEADLINE_CHECKS_PER_TTL = 20;
 const COLUMNS = ['key', 'state', 'attempt_id'] as const;
 const STRAY_COLUMNS = [
   ...COLUMNS,
+  'at_most_once',
   ...ATTEMPT_COLUMNS,
   'commits',
   'crashes',

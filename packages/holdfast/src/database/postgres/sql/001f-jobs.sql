@@ -299,7 +299,8 @@ declare
 begin
   with taken as (
     update holdfast_guard.jobs set attempts = attempts + 1, state = given ->> 'state', attempt_id = (given ->> 'attempt_id')::uuid,
-      worker = (given ->> 'worker')::uuid, holder = given ->> 'holder', at_most_once = (given -> 'at_most_once')::boolean,
+      worker = (given ->> 'worker')::uuid, holder = given ->> 'holder',
+      at_most_once = case when failure_handler is null then (given -> 'at_most_once')::boolean else at_most_once end,
       started_at = (given ->> 'started_at')::timestamptz, updated_at = (given ->> 'updated_at')::timestamptz,
       has_failure_handler = coalesce(has_failure_handler, (given -> 'has_failure_handler')::boolean),
       stalls_at = coalesce(stalls_at, (given ->> 'stalls_at')::timestamptz),
