@@ -123,6 +123,11 @@ const SLOW_MS = 4_000;
 const UNDERWAY_MS_MAX = 8_000;
 /** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
 const ROUNDS_MAX = 150;
+/**
+ * If no worker has `onFailure`, a job backs off for about four minutes before it fails without that handler. Jobs with the same
+ * ordering key wait their turn, so the deadline moves by this many rounds once a job has failed that way.
+ */
+const ROUNDS_PER_MISSING_HANDLER = 120;
 const UNSETTLED = ['delayed', 'waiting', 'running', 'in-doubt'];
 
 export const sequences: fc.Arbitrary<Sequence> = fc.oneof(
@@ -190,7 +195,8 @@ async function settle(world: World): Promise<Violation | undefined> {
   await stopFaults(world);
   const context = { world, replica: world.replicas.get('api')!, count() {} };
   let stuck: string[] = [];
-  for (let round = 0; round < ROUNDS_MAX; round++) {
+  let roundsMax = ROUNDS_MAX;
+  for (let round = 0; round < roundsMax; round++) {
     await simulation.run(250);
     const violation = round % 8 === 0 ? findViolation(history) : undefined;
     if (violation) return violation;
@@ -202,10 +208,17 @@ async function settle(world: World): Promise<Violation | undefined> {
       ...open.map(({ id, state }) => `${id} is ${state}`),
     ];
     if (stuck.length === 0) return await checkAtEnd(context, jobs);
+    roundsMax = ROUNDS_MAX + ROUNDS_PER_MISSING_HANDLER * countMissingHandlers(world, jobs);
     await help(context, open);
   }
   const promise = 'once the faults stop, every job settles and every call returns';
   return findViolation(history) ?? { promise, detail: stuck.join(', ') };
+}
+
+/** Counts the jobs that may have failed without `onFailure` because no worker had it. */
+function countMissingHandlers({ history }: World, jobs: readonly Listed[]): number {
+  if (history.deployments.every(({ hasOnFailure }) => hasOnFailure)) return 0;
+  return jobs.filter(({ failureHandler }) => failureHandler === 'failed').length;
 }
 
 async function stopFaults(world: World): Promise<void> {
