@@ -234,7 +234,12 @@ const PROMISES: Promises = {
   *'a failing job eventually fails'(history) {
     for (const job of listSingleRuns(history)) {
       const checkpoints = findNewCheckpoints(history, job);
-      const retries = operationsOn(history, job, 'retry', 'restart', 'retryFailed', 'resolve');
+      // An unanswered effect of an expired job with the same ID holds this job in doubt too, until an operator decides about it.
+      const predecessors = history.jobs.filter((other) => other !== job && other.id === job.id);
+      const retries = [
+        ...operationsOn(history, job, 'retry', 'restart', 'retryFailed', 'resolve'),
+        ...predecessors.flatMap((other) => operationsOn(history, other, 'resolve', 'abandon')),
+      ];
       let [errors, since] = [0, 0];
       for (const [at, { began, error, settings, hasUsedEffect }] of job.attempts.entries()) {
         const next = job.attempts[at + 1];
