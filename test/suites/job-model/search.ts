@@ -25,10 +25,16 @@ export interface Findings {
   failure?: { readonly promise: string; readonly steps: number; readonly text: string };
 }
 
-export async function search(database: Database, options: SearchOptions): Promise<Findings> {
+/** `onStart` is called with the seed of each sequence. */
+export async function search(
+  database: Database,
+  options: SearchOptions,
+  onStart?: (seed: number) => void,
+): Promise<Findings> {
   const findings: Findings = { sequences: 0, actions: 0, generated: {}, counts: {} };
   while (findings.actions < options.actions && !findings.failure) {
     const seed = options.seed + findings.sequences++;
+    onStart?.(seed);
     const { first, smallest } = await check(database, seed);
     for (const { action } of first.sequence.steps)
       findings.generated[action] = (findings.generated[action] ?? 0) + 1;

@@ -1,6 +1,7 @@
 /** Runs one search in its own process, so that a control can load Holdfast with a bug. */
 import { existsSync, statfsSync } from 'node:fs';
 import { register } from 'node:module';
+import { Worker } from 'node:worker_threads';
 import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 import type { SearchOptions } from '../../../suites/job-model/search.ts';
 import { type BugName, patchSources } from './bugs.ts';
@@ -23,5 +24,11 @@ const memory = existsSync(MEMORY) ? statfsSync(MEMORY) : undefined;
 if (memory && memory.bavail * memory.bsize > MEMORY_BYTES_MIN) process.env.TMPDIR = MEMORY;
 
 const database = await startDatabase(task.database);
-const findings = await search(database, task).finally(() => database.close());
+const watchdog = new Worker(new URL('./watchdog.mjs', import.meta.url), { execArgv: [] });
+let sequence = '';
+setInterval(() => watchdog.postMessage(sequence), 1_000);
+const findings = await search(database, task, (seed) => {
+  sequence = `--database ${task.database} --actions 1 --seed ${seed}`;
+  watchdog.postMessage(sequence);
+}).finally(() => database.close());
 process.send!(findings, () => process.exit(0));
