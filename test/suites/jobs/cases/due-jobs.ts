@@ -202,6 +202,28 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     await stopped;
   },
 
+  async "runDueJobs doesn't spin while enqueueAndWait is storing a job"({ holdfast, own }) {
+    const jobs = holdfast.defineJob(JOB, () => {}, ON_DEMAND);
+    // Only a process that has a lease inserts a job as already taken.
+    await jobs.enqueueAndWait();
+    const inserting = new Stop();
+    let polls = 0;
+    own.intercept = async (text, send) => {
+      if (/"kind":"insert".*"state":"running"/.test(text)) await inserting.wait();
+      if (text.includes('"kind":"union"')) polls++;
+      return await send();
+    };
+    const waiting = jobs.enqueueAndWait();
+    await inserting.reached;
+    const result = holdfast.runDueJobs();
+    await sleep(1_000);
+    const pollsWhileInserting = polls;
+    inserting.release();
+    await Promise.all([result, waiting]);
+    // During a shutdown, there's nothing to poll for, so the same spin would block the event loop forever.
+    assert(pollsWhileInserting < 10, `it polled ${pollsWhileInserting} times in a second`);
+  },
+
   async 'a job is given back if its claim is only confirmed after runDueJobs has returned'({
     holdfast,
     own,
