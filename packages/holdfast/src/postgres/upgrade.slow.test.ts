@@ -290,6 +290,24 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await value('select toy.g()'), await ageOf(next)]).toEqual([2, 'same']);
   });
 
+  test.each([
+    `fence_job('tag', 1000, gen_random_uuid(), ${Array(15).fill('null')}, null, '{}')`,
+    `insert_idempotency_key('tag', 1000, gen_random_uuid(), '', 'a', null, null, now())`,
+    `run(array['delete from holdfast_guard.jobs'], 'none')`,
+  ])('a call that was waiting for a breaking step is rejected: %s', async (call) => {
+    const { pool, value, begin } = await createDatabase();
+    await pool.query(printSql());
+    const session = await begin(`select holdfast_guard.${call}; commit`);
+    const routines = [...GUARD.steps.join('\n').matchAll(/^create function \w+\.(\w+)/gm)];
+    const step = `-- Breaking: ${routines.map(([, name]) => name)}\nselect;`;
+    const upgrade = await begin(stepsSql(withStep(GUARD, step)));
+    const outcome = session.query(`select holdfast_guard.${call}`).catch((error) => error);
+    const isWaiting = `select exists (select from pg_locks where not granted and relation::regclass::text like 'holdfast_guard.%')`;
+    await eventually(() => value(isWaiting), 'the call to wait');
+    await upgrade.query('commit');
+    expect(await outcome).toMatchObject({ code: 'HF007' });
+  });
+
   test('a schema-only dump gives a working database with its own backend', async () => {
     const [source, copy] = [await createDatabase(), await createDatabase()];
     await useLock(source.url, source.pool);

@@ -178,6 +178,15 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where held.objsubid = 1 and (held.classid::bigint << 32 | held.objid::bigint) = key
 $body$;
 
+-- Joins the results of statements into a JSON array. Routines call this last, because one of their statements may have waited for
+-- a breaking upgrade. Such an upgrade retires this function, which stops the call before it can commit.
+create function holdfast_guard.to_results(results text[]) returns text
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  return '[' || array_to_string(results, ',') || ']';
+end
+$body$;
+
 -- Takes the advisory lock for a tag, waiting for any transaction that holds it. Idempotency keys
 -- and effects have no newer holder to evict a paused one, so this function terminates a holder that
 -- has stalled for its entire idle timeout. Like make_way, it runs with the caller's privileges.
@@ -346,7 +355,7 @@ begin
     unique_hash = case when 'unique_hash' <> all (cleared) then unique_hash end
   -- "is true" keeps the planner from using the index on `state`.
   where key = if_key and (state = if_state) is true and attempt_id = if_attempt_id and commits = if_commits;
-  return '[' || is_held || ',' || found::integer || ']';
+  return holdfast_guard.to_results(array[is_held::text, found::integer::text]);
 end
 $body$;
 
@@ -360,7 +369,7 @@ begin
   if current_setting('synchronous_commit') = 'off' then perform set_config('synchronous_commit', 'on', true); end if;
   insert into holdfast_guard.idempotency_keys (key, namespace, id, payload_hash, result, expires_at)
   values (new_key, new_namespace, new_id, new_payload_hash, new_result, new_expires_at) on conflict do nothing;
-  return '[' || is_held || ',' || found::integer || ']';
+  return holdfast_guard.to_results(array[is_held::text, found::integer::text]);
 end
 $body$;
 
@@ -426,6 +435,6 @@ begin
     results := results || coalesce(result, 'null');
   end loop;
   if other_role <> present_role then result := set_config('role', present_role, true); end if;
-  return '[' || array_to_string(results, ',') || ']';
+  return holdfast_guard.to_results(results);
 end
 $body$;
