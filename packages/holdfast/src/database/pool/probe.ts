@@ -18,7 +18,7 @@ const checkouts = new WeakMap<object, { count: number }>();
 export async function probePool(
   database: Database,
   ms: number,
-  signal: AbortSignal,
+  signal?: AbortSignal,
 ): Promise<boolean> {
   const probe = database.createTransaction({ isInternal: true }, ms + WAIT_MS);
   const end = () => probe.abort(endedError());
@@ -44,7 +44,11 @@ export async function abortIfPoolIsStuck(
   if (await probePool(database, STUCK_MS, signal)) return;
   // If the pool has served someone else, the probe is only in a long queue, or its connection attempt hung.
   const isStuck = keepAlive.statements === before.statements && seen.count === before.checkouts;
-  if (isStuck && transaction.phase === 'open') transaction.abort(stuckPoolError());
+  if (!isStuck || transaction.phase !== 'open') return;
+  // The rollback frees a connection for the queries that are waiting. But `pg` would let our next transaction jump its queue and
+  // take that connection, so the slot stays empty until the pool has served a probe.
+  database.pool.withholdSlot(probePool(database, STUCK_MS));
+  transaction.abort(stuckPoolError());
 }
 
 /** A `pg` pool reports every checkout. With other pools, we only see our probes. */
