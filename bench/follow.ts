@@ -4,12 +4,10 @@
  * take turns, and each ratio is the median across rounds.
  */
 import { fork } from 'node:child_process';
-import { resolve } from 'node:path';
 import { startPostgres } from '#support/servers/postgres.ts';
 import type { Context, Experiment, Results } from '../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../scripts/source.mjs';
 import { ask, nextMessage, quantile } from '../test/experiments/support/child.ts';
-import { installProgram } from '../test/experiments/support/conda.ts';
 
 const ROUNDS = 15;
 /** Two processes of the same program can differ by several percent, so the rounds use several pairs. */
@@ -26,23 +24,18 @@ export const experiment: Experiment = {
   needs: { initdb: 'postgresql' },
   async run(context) {
     await using server = await startPostgres();
-    const node24 = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
-    const own = await compare(context, process.execPath, server.url);
-    const newer = await compare(context, node24, server.url);
-    const meetsTargets = newer.outside <= OUTSIDE_RATIO_MAX;
-    return { ok: true, meetsTargets, results: { ...own.results, ...newer.results }, control: {} };
+    const { outside, results } = await compare(context, server.url);
+    return { ok: true, meetsTargets: outside <= OUTSIDE_RATIO_MAX, results, control: {} };
   },
 };
 
 async function compare(
   { cleanup }: Context,
-  execPath: string,
   url: string,
 ): Promise<{ outside: number; results: Results }> {
   let version = '';
   const start = async (side: string) => {
     const child = fork(new URL('./follow/caller.js', import.meta.url), [url, side], {
-      execPath,
       execArgv: SOURCE_FLAGS,
     });
     cleanup(() => child.kill());

@@ -16,11 +16,9 @@ import { listen } from '#support/listening.ts';
 import { ObjectServer } from '#support/servers/object-server.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
-import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { STORE_PACKAGES, STORES, type StoreName } from '#support/stores/index.ts';
 import type { Notes } from '#support/stores/notes.ts';
 import { sqliteNotes } from '#support/stores/sqlite.ts';
-import { deferred } from '../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast } from '../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../packages/holdfast/src/guard/file/index.ts';
 import { guardHttp, guardProxy } from '../packages/holdfast/src/guard/http/index.ts';
@@ -143,12 +141,9 @@ function mongodb(context: Context): Promise<Pair[]> {
 
 async function openNotes(context: Context, name: StoreName): Promise<Notes> {
   if (name === 'sqlite') {
-    const nativeBinding = await buildBetterSqlite({ isOptimized: true });
     const folder = await mkdtemp(`${context.scratch}/sqlite-`);
     // The plain commit must be as durable as that of the guard.
-    return sqliteNotes(() =>
-      new Database(`${folder}/notes.db`, { nativeBinding }).exec('pragma synchronous = full'),
-    );
+    return sqliteNotes(() => new Database(`${folder}/notes.db`).exec('pragma synchronous = full'));
   }
   const store = await STORES[name]();
   return await store.open((await store.start(context)).address);
@@ -197,7 +192,7 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
   for (let i = 0; i < Math.max(...AT_ONCE); i++) {
     const update = (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
     const grant = await locks.acquire(`r${i}`);
-    const [began, measured] = [deferred<void>(), deferred<void>()];
+    const [began, measured] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const done = guard
       .defineJob(
         `job${i}`,

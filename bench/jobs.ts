@@ -16,7 +16,6 @@ import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
-import { installProgram } from '../test/experiments/support/conda.ts';
 import { noteIn } from './support/lock-clients.ts';
 
 const run = promisify(execFile);
@@ -110,7 +109,7 @@ const METRICS: readonly Metric[] = [
 ];
 
 export const experiment: Experiment = {
-  about: `compares ${JOBS.toLocaleString('en-US')} jobs, 16 at a time, with pg-boss, Graphile Worker, and BullMQ on Node.js 24`,
+  about: `compares ${JOBS.toLocaleString('en-US')} jobs, 16 at a time, with pg-boss, Graphile Worker, and BullMQ`,
   needs: { postgres: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const rows = selectRows(context);
@@ -179,14 +178,13 @@ async function runRound(
   rows: readonly Row[],
   { postgres, redis }: { postgres: Postgres; redis: Redis },
 ): Promise<Round> {
-  const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
   const url = postgres.url.replace(/postgres$/, 'jobs');
   const jobs = String(options.jobs ?? JOBS);
   const round: Round = {};
   for (const { title, side, mode = 'plain' } of rows) {
     await postgres.psql('create database jobs');
     const args = ['--expose-gc', 'side.mjs', side, url, jobs, mode, redis.url];
-    const { stdout } = await run(node, args, { cwd: scratch, timeout: 300_000 });
+    const { stdout } = await run(process.execPath, args, { cwd: scratch, timeout: 300_000 });
     round[title] = JSON.parse(stdout);
     log(`  ${title}: ${stdout.trim()}`);
     await postgres.psql('drop database jobs with (force)');

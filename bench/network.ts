@@ -13,8 +13,6 @@ import { noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
 const DELAY_MS = 1;
-/** The targets are for Node.js 24 and later, where async context is much cheaper. */
-const HAS_TARGETS = Number.parseInt(process.versions.node, 10) >= 24;
 /** V8 is still compiling after a few thousand calls, so a slow call is warmed up for longer. */
 const WARM_UP_CALLS = 5_000;
 const FULL = { warmUpMs: 4_000, warmUpsMax: 4, roundMs: 1_500, rounds: 3 };
@@ -32,7 +30,6 @@ interface Bench {
 export const experiment: Experiment = {
   about:
     'compares `withLock`, jobs, and leases with their baselines, with 1 ms of added network latency',
-  savedAs: HAS_TARGETS ? 'network' : 'network.older-node',
   needs: {
     postgres: 'postgresql',
     mariadbd: 'mariadb-server',
@@ -98,7 +95,7 @@ async function compare(
     for (const callers of CALLERS) {
       const rates = await alternate(sides, callers, plan);
       const row = `${title}, 1×${callers}`;
-      const min = HAS_TARGETS && callers > 1 ? rateMin : undefined;
+      const min = callers > 1 ? rateMin : undefined;
       note(`${row}: calls/s`, rates.ours);
       note(`${row}: ${peer.name}, calls/s`, rates.peer);
       note(`${row}: ÷ ${peer.name}${min ? ` (≥ ${min})` : ''}`, rates.ratio);

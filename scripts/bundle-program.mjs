@@ -46,7 +46,7 @@ const { outputFiles } = await build({
   splitting: true,
   platform: 'node',
   format: 'esm',
-  target: 'node20.19',
+  target: 'node26',
   plugins: [includeOurPackages],
   conditions: ['holdfast/source'],
   logLevel: 'error',

@@ -90,7 +90,7 @@ export async function bundle({ folder, manifest, entryPoints }) {
   try {
     await build({
       bundle: true,
-      target: 'node20.19',
+      target: 'node26',
       logLevel: 'silent',
       entryPoints: [...sources, ...commands],
       outdir: `${folder}/dist`,

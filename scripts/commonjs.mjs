@@ -16,7 +16,7 @@ export async function writeCommonJs({ entryPoints }) {
   for (const file of reached) {
     const { code } = await transform(readFileSync(`${file}.js`, 'utf8'), {
       format: 'cjs',
-      target: 'node20.19',
+      target: 'node26',
       // Jest doesn't support `import()` either.
       supported: { 'dynamic-import': false },
       // Keep names so that stack traces stay readable.

@@ -38,6 +38,6 @@ function bundle(from, to, format) {
       '--external:commander',
       '--external:pg',
     ],
-    ...['--jsx-import-source=preact', ...(format ? [`--format=${format}`, '--target=es2023'] : [])],
+    ...['--jsx-import-source=preact', ...(format ? [`--format=${format}`, '--target=es2025'] : [])],
   );
 }

@@ -66,23 +66,16 @@ function writeProject(folder, entries) {
     'one-copy.cjs',
     `import('holdfast').then(({ LockClient }) => require('node:assert').equal(LockClient, require('holdfast').LockClient));`,
   );
-  // The hook catches `import`, and the module cache reveals anything loaded with `require`.
-  file(
-    'no-packages.mjs',
-    `export function resolve(name, context, next) {`,
-    `  if (/^(node:|[.]|holdfast$)/.test(name)) return next(name, context);`,
-    `  throw new Error('a lock in a directory loads ' + name);`,
-    `}`,
-  );
   file(
     'loaded.mjs',
-    `import { createRequire, register } from 'node:module';`,
-    `register('./no-packages.mjs', import.meta.url);`,
+    `import { registerHooks } from 'node:module';`,
+    `registerHooks({ resolve(name, context, next) {`,
+    `  if (/^(node:|[.]|holdfast$)/.test(name)) return next(name, context);`,
+    `  throw new Error('a lock in a directory loads ' + name);`,
+    `} });`,
     `const { connect } = await import('holdfast');`,
     `const [owner, guest] = [await connect('./few'), await connect('./few')];`,
     `for (const locks of [guest, owner]) await locks.withLock('a', () => {}).then(() => locks.close());`,
-    `const [required] = Object.keys(createRequire(import.meta.url).cache);`,
-    `if (required) throw new Error('a lock in a directory loads ' + required);`,
   );
   file(
     'console.mjs',
@@ -139,9 +132,9 @@ function typeCheck(resolution, file) {
     '--noEmit',
     '--declaration',
     '--target',
-    'es2022',
+    'esnext',
     '--lib',
-    'es2023,esnext.disposable',
+    'es2026,esnext.disposable',
   ];
   const modules = ['--module', module, '--moduleResolution', resolution, '--types', 'node'];
   return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, file];

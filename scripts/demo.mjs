@@ -47,7 +47,7 @@ async function bundleDemo(outdir) {
     bundle: true,
     format: 'esm',
     platform: 'node',
-    target: 'node20.19',
+    target: 'node26',
     conditions: ['holdfast/source'],
     plugins: [keepPgliteInPlace],
     // `pg` is CommonJS, and requires Node's built-in modules.

@@ -35,8 +35,6 @@ export interface Report {
 }
 
 export interface Experiment {
-  /** The file in `bench/results/` for `--save`, without `.json`. Default: the benchmark's name. */
-  readonly savedAs?: string;
   /** A one-line description, shown by `--list`. */
   readonly about: string;
   /** Maps each required command to the Debian package that provides it. */

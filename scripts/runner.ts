@@ -107,8 +107,7 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
     print('control: ', report.control);
   }
   if (given.options.json) console.log(JSON.stringify({ name, ...report }));
-  if (kind === 'bench' && given.options.save)
-    saveReport(experiment.savedAs ?? name, experiment.about, report);
+  if (kind === 'bench' && given.options.save) saveReport(name, experiment.about, report);
   if (!report.ok) return 1;
   return report.meetsTargets === false ? BELOW_TARGET : 0;
 }

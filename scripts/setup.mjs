@@ -18,7 +18,7 @@ import { join } from 'node:path';
 import { PUBLISHED } from './workspaces.mjs';
 
 const INSTALLED = 'node_modules/.package-lock.json';
-const NODE_MIN = [20, 19];
+const NODE_MAJOR_MIN = 26;
 const INSTALL_MS_MAX = 600_000;
 const PROGRESS_EVERY_MS = 3_000;
 /** What `npm start` needs besides the library's dependencies: the compiler, bundled code, optional peers, and the demo's database. */
@@ -71,12 +71,9 @@ export async function ensureRunnable() {
 }
 
 function checkNode() {
-  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-  if (major < NODE_MIN[0] || (major === NODE_MIN[0] && minor < NODE_MIN[1])) {
-    stop(
-      `Node ${NODE_MIN.join('.')} or newer is required, but you're running ${process.versions.node}.`,
-    );
-  }
+  const { node } = process.versions;
+  if (Number.parseInt(node, 10) < NODE_MAJOR_MIN)
+    stop(`Node.js ${NODE_MAJOR_MIN} or newer is required, but you're running ${node}.`);
 }
 
 /** Runs npm, and reports how many of the packages at `paths` have arrived. npm's own spinner only shows in a terminal, and doesn't count. */

@@ -21,7 +21,6 @@ import { reportHang } from './hang-report.mjs';
 import { install, missing } from './packages.mjs';
 import { pack } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
-import { runNode, SOURCE_FLAGS } from './source.mjs';
 import { closingLine, failureLines, skipLines, tally } from './tally.mjs';
 
 /**
@@ -42,12 +41,10 @@ await ensureInstalled();
 const { parseCLI } = await import('vitest/node');
 const isQuick = !isAll && parseCLI(['vitest', 'run', ...forVitest]).filter.length === 0;
 install(isAll ? { ...quick, ...slow } : quick);
-const compiled = isAll && compileSqlite();
 const checks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
 // Build first, because a build during the run would delete `dist/` while tests are using it. If the
 // build fails, the tests that need it report the error.
 if (isAll) await pack().catch(() => {});
-await compiled;
 const { report, ended } = await runTests();
 const result = tally(report, ended, checks);
 const lacking = missing(isQuick ? quick : { ...quick, ...slow });
@@ -56,16 +53,6 @@ for (const line of skipLines({ skipped: result.skipped, isQuick, lacking })) con
 const isEmpty = report?.testResults.length === 0;
 console.log(isEmpty ? `No test files match: ${forVitest.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
-
-/**
- * Compiles better-sqlite3 up front, so that it doesn't count toward a test's timeout. If that
- * fails, the tests that need it report why.
- */
-async function compileSqlite() {
-  if (missing({ 'g++': 'g++', make: 'make' }).length > 0) return;
-  const program = `import('./test/support/stores/better-sqlite3.ts').then((addon) => addon.buildBetterSqlite())`;
-  await runNode([...SOURCE_FLAGS, '--eval', program]);
-}
 
 async function runTests() {
   const folder = makeTemporaryFolder();

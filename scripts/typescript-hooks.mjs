@@ -3,6 +3,7 @@
  * because the tests start hundreds of processes that load the same files.
  */
 import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
 const CACHE = fileURLToPath(new URL('../.cache/source/', import.meta.url));
@@ -10,7 +11,7 @@ const PACKAGES = new URL('../packages/', import.meta.url).href;
 const SUPPORT_ALIAS = '#support/';
 const SUPPORT = new URL('../test/support/', import.meta.url).href;
 const OPTIONS = {
-  target: 'node20',
+  target: 'node26',
   jsx: 'automatic',
   jsxImportSource: 'preact',
   sourcemap: 'inline',
@@ -29,20 +30,20 @@ export function resolve(name, context, next) {
   return next(name, { ...context, conditions: ['holdfast/source', ...context.conditions] });
 }
 
-export async function load(url, context, next) {
+export function load(url, context, next) {
   // Vitest adds a query to the URL of a test file.
   const path = /^file:.*\.(mts|tsx?)(\?.*)?$/.test(url) && fileURLToPath(url);
   if (!path) return next(url, context);
-  return { format: 'module', source: await withoutTypes(path), shortCircuit: true };
+  return { format: 'module', source: withoutTypes(path), shortCircuit: true };
 }
 
-async function withoutTypes(path) {
+function withoutTypes(path) {
   const { mtimeMs, size } = statSync(path);
   const version = `\n// ${mtimeMs} ${size}`;
   const kept = CACHE + path.replaceAll(/[\\/:]/g, '!');
   const present = read(kept);
   if (present?.endsWith(version)) return present;
-  const { transformSync } = await import('esbuild');
+  const { transformSync } = createRequire(import.meta.url)('esbuild');
   const loader = path.endsWith('x') ? 'tsx' : 'ts';
   const { code } = transformSync(readFileSync(path, 'utf8'), {
     ...OPTIONS,

@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 260
     # The tests install servers from Debian, and need root for network namespaces and loop mounts.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2

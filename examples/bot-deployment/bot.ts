@@ -14,7 +14,7 @@ await using holdfast = await createHoldfast(() => new Database('bot.db'), {
 });
 
 await locks.election('bot').lead(async ({ signal }) => {
-  for (let line = 0; !signal.aborted; ) {
+  for (let line = 0; !signal.aborted;) {
     const message = (await readFile('inbox.txt', 'utf8')).trim().split('\n')[line];
     if (message === undefined) {
       await sleep(1_000);

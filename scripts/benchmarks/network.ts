@@ -8,8 +8,6 @@ const ROUND_TRIP = /^round trip to (.+), median ms$/;
 export function networkSection(): string {
   if (!listSaved().includes('network')) return '';
   const { figures, setting } = readSaved('network');
-  const older = readSaved('network.older-node');
-  const nodeOf = (text: string) => /Node\.js \d+/.exec(text)![0];
   const find = (pattern: RegExp): RegExpExecArray[] =>
     Object.keys(figures)
       .map((key) => pattern.exec(key))
@@ -19,19 +17,18 @@ export function networkSection(): string {
   const rows = find(RATIO).map(([key, call, peer, min]) => {
     const verdict = Number(figures[key]) >= Number(min) ? 'met' : '**missed**';
     const rates = [show(`${call}: calls/s`), peer, show(`${call}: ${peer}, calls/s`), show(key)];
-    rates.push(String(older.figures[`${call}: ÷ ${peer}`] ?? 'not measured'));
     return `| ${call} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
   });
   return `## Across a network
 
 \`npm run bench -- network\` simulates a network by delaying every server response by 1 ms. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
 
-The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. Rates and targets are for ${nodeOf(setting)}. The other ratio is from a separate run, which may have used an earlier commit.
+The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. These figures were measured on ${/Node\.js \d+/.exec(setting)![0]}.
 
 Leases are measured twice, with and without \`releaseInBackground\`, an option that returns without waiting for the lock to be released. **The baselines wait for each release in both cases**, although you could skip that wait with them too.
 
-| Operation | Holdfast calls/s | Baseline | Baseline calls/s | Ratio | Ratio on ${nodeOf(older.setting)} | Target | Result |
-|---|--:|---|--:|--:|--:|--:|---|
+| Operation | Holdfast calls/s | Baseline | Baseline calls/s | Ratio | Target | Result |
+|---|--:|---|--:|--:|--:|---|
 ${rows.join('\n')}
 
 `;

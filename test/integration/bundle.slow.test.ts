@@ -28,7 +28,7 @@ function bundled(directory: string, format: (typeof FORMATS)[number], contents: 
     minify: true,
     outfile,
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     logLevel: 'error',
     stdin: { contents, resolveDir: directory, loader: 'ts' },
   });

@@ -24,7 +24,6 @@ import { installed } from '#support/servers/daemon.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast as createMysqlHoldfast } from '../../packages/holdfast/src/database/mysql/index.ts';
 import type { Foreign } from '../../packages/holdfast/src/database/orms/foreign.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
@@ -145,7 +144,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     it('refuses the writes of a holder that has lost its lock', async () => {
       const { orm, holdfast, sell } = await setUp(open);
       const grant = await locks.acquire('a');
-      const [begun, replaced] = [deferred<void>(), deferred<void>()];
+      const [begun, replaced] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const stale = holdfast.withFence(grant, async () => {
         begun.resolve();
         await replaced.promise;
@@ -207,7 +206,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it("separates parallel calls that leave the application's transaction", async () => {
       const { orm, holdfast, sell } = await setUp(open);
-      const begun = [deferred<void>(), deferred<void>()];
+      const begun = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const both = Promise.all(begun.map(({ promise }) => promise));
       const work = (index: number, customer: string) => {
         begun[index]!.resolve();
@@ -239,7 +238,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('refuses the leftover tasks of failed work', async () => {
       const { orm, holdfast, sell } = await setUp(open);
-      const ended = deferred<void>();
+      const ended = Promise.withResolvers<void>();
       let tasks: Promise<unknown>[] = [];
       const failing = holdfast.withLock('a', () => {
         const writes = [() => sell('ann'), () => orm.transact(() => sell('bob'))];
@@ -254,7 +253,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('lets a task begin its own transaction after the commit', async () => {
       const { orm, holdfast, sell } = await setUp(open);
-      const ended = deferred<void>();
+      const ended = Promise.withResolvers<void>();
       const { task } = await holdfast.withLock('a', () => ({
         task: ended.promise.then(() => orm.transact(() => sell('ann'))),
       }));
@@ -335,7 +334,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it.runIf(database.name === 'PostgreSQL')('calls a lost commit no rollback', async () => {
       const { orm, holdfast } = await setUp(openTypeormTransactional);
-      const [hook, completed] = [vi.fn(), deferred<unknown>()];
+      const [hook, completed] = [vi.fn(), Promise.withResolvers<unknown>()];
       const lost = holdfast.withLock('a', () => {
         transactional.runOnTransactionCommit(hook);
         transactional.runOnTransactionRollback(hook);

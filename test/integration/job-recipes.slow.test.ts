@@ -8,7 +8,6 @@ import { count, findRecipe, openRecipe, type Recipe, transact } from '#support/r
 import { replaceOnce } from '#support/replace-once.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
-import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast } from '../../packages/holdfast/src/database/postgres/index.ts';
 import type { JobHandle, RunDueJobsResult } from '../../packages/holdfast/src/index.ts';
 import { runJobs } from '../../packages/holdfast/src/testing/index.ts';
@@ -57,7 +56,7 @@ describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)'
   describe('a sync', () => {
     /** Asks for a sync twice while the first one is unfinished, and once more afterward. */
     async function requestThreeSyncs(change?: Change) {
-      const finished = deferred<void>();
+      const finished = Promise.withResolvers<void>();
       const syncAccount = vi.fn(() => finished.promise);
       const app = await openFromJobsGuide('requestSync', { syncAccount }, change);
       const responses = [await app.requestSync('a'), await app.requestSync('a')];
@@ -84,7 +83,7 @@ describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)'
   });
 
   test("a job's progress can be read while it's running", async () => {
-    const finished = deferred<void>();
+    const finished = Promise.withResolvers<void>();
     const resize = (file: string) => (file === 'slow' ? finished.promise : undefined);
     const app = await openFromJobsGuide('updateProgress', { resize });
     const { id } = await app.thumbnails.enqueue({ files: ['a', 'b', 'slow'] });

@@ -10,7 +10,6 @@ import { replaceOnce } from '#support/replace-once.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import type { JobHandle } from '../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../packages/holdfast/src/index.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
@@ -184,7 +183,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
     /** Commits three edits, and then a fourth while the first run is in progress. */
     async function listIndexedBodies(change?: Change): Promise<string[]> {
       const bodies: string[] = [];
-      const [running, edited] = [deferred<void>(), deferred<void>()];
+      const [running, edited] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const updateSearchIndex = async ({ body }: { body: string }): Promise<void> => {
         running.resolve();
         await edited.promise;

@@ -6,7 +6,6 @@ import { promisify } from 'node:util';
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
 import { replaceOnce } from '#support/replace-once.ts';
-import { provideBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 
@@ -25,8 +24,7 @@ async function runTests(driver: string, changeApp = (code: string) => code): Pro
     writeFileSync(join(cwd, file), file === 'app.ts' ? changeApp(code) : code);
   }
   const args = [...SOURCE_FLAGS, '--test', '--test-reporter=tap', ...TEST_FILES];
-  const env = driver === 'better-sqlite3' ? await provideBetterSqlite(cwd) : {};
-  const options = { cwd, env, timeout: TIMEOUT_MS - 10_000 };
+  const options = { cwd, timeout: TIMEOUT_MS - 10_000 };
   const run = promisify(execFile)(process.execPath, args, options);
   return (await run.catch((error) => error)).stdout;
 }

@@ -1,6 +1,6 @@
 /** A callback can throw anything, so the code that describes or classifies a thrown value must never throw itself. */
 import { constants } from 'node:buffer';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { HOSTILE_VALUES, hostileValue } from '#support/thrown-values.ts';
 import { describeError } from '../../packages/holdfast/src/client/report/describe-error.ts';
@@ -21,8 +21,8 @@ import {
 
 const RUNS = { numRuns: 1_000 };
 
-function forAnyValue(check: (value: unknown) => unknown): void {
-  fc.assert(
+async function forAnyValue(check: (value: unknown) => unknown): Promise<void> {
+  await fc.assert(
     fc.property(hostileValue, (create) => void check(create())),
     { ...RUNS, examples: Object.values(HOSTILE_VALUES).map((create) => [create]) },
   );
@@ -38,14 +38,14 @@ test.each(Object.entries({ errorMessage, describeError }))(
   (_, describe) => forAnyValue((value) => expect(typeof describe(value)).toBe('string')),
 );
 
-test('any value is described in text that every database can store', () => {
+test('any value is described in text that every database can store', async () => {
   const check = (value: unknown): void => {
     const { error, error_detail } = describeFailure(value);
     expectStorable(error, 300);
     expectStorable(error_detail, 4_000);
     expectStorable(nameError(value), 100);
   };
-  forAnyValue(check);
+  await forAnyValue(check);
   check(new Error('x'.repeat(constants.MAX_STRING_LENGTH)));
 });
 

@@ -21,11 +21,13 @@ const IMPORT = /^import (type )?([^;'"]+?) from (['"].+?['"]);?/gm;
 const compilerOptions = {
   strict: true,
   noEmit: true,
-  target: 'es2022',
-  lib: ['es2023', 'esnext.disposable'],
+  target: 'esnext',
+  lib: ['es2026', 'esnext.disposable'],
   types: ['node'],
   module: 'nodenext',
   allowImportingTsExtensions: true,
+  // Node.js runs the samples by stripping their types, so type imports have to be marked.
+  verbatimModuleSyntax: true,
   experimentalDecorators: true,
   skipLibCheck: true,
 };

@@ -3,7 +3,6 @@
  * ERR_NETWORK_CHANGED whenever the machine gains or loses an address.
  */
 import { mkdirSync } from 'node:fs';
-import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { ProcessLock } from '../../packages/holdfast/src/base/node/process-lock.ts';
 
 const DIRECTORY = new URL('../../.cache/network-lock', import.meta.url).pathname;
@@ -14,7 +13,7 @@ export const NETWORK_LOCK_MS = 600_000;
 export async function lockNetwork(): Promise<() => Promise<void>> {
   mkdirSync(DIRECTORY, { recursive: true });
   const lock = new ProcessLock(DIRECTORY);
-  const [locked, released] = [deferred<void>(), deferred<void>()];
+  const [locked, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const holding = lock.run(() => {
     locked.resolve();
     return released.promise;

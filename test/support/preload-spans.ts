@@ -1,6 +1,6 @@
 /** For `node --import`: an OpenTelemetry SDK that writes the name of every span to standard error. */
 import { trace } from '@opentelemetry/api';
-import { BasicTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base';
+import { SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 
 const exporter = {
   export(spans: readonly { readonly name: string }[], done: (result: { code: number }) => void) {
@@ -11,5 +11,5 @@ const exporter = {
 };
 
 trace.setGlobalTracerProvider(
-  new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
+  new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
 );

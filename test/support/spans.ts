@@ -10,11 +10,11 @@ import {
 } from '@opentelemetry/api';
 import { W3CTraceContextPropagator } from '@opentelemetry/core';
 import {
-  BasicTracerProvider,
   InMemorySpanExporter,
   type ReadableSpan,
   SimpleSpanProcessor,
-} from '@opentelemetry/sdk-trace-base';
+  TracerProvider,
+} from '@opentelemetry/sdk-trace';
 
 class LocalContexts implements ContextManager {
   readonly #storage = new AsyncLocalStorage<Context>();
@@ -55,7 +55,7 @@ export interface Spans {
 /** Registers the SDK globally. Call it once in a process. */
 export function registerSpans(): Spans {
   const exporter = new InMemorySpanExporter();
-  const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
+  const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] });
   trace.setGlobalTracerProvider(provider);
   context.setGlobalContextManager(new LocalContexts());
   propagation.setGlobalPropagator(new W3CTraceContextPropagator());

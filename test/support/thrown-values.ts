@@ -1,5 +1,5 @@
 /** Values that a callback might throw, and that break code which expects an ordinary `Error`. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** The properties that Holdfast reads to describe or classify an error. */
 const PROPERTIES = [

@@ -5,15 +5,7 @@
 
 import { type Clock, type Duration, type ErrorCode, HoldfastError } from 'holdfast';
 import { invalidArgument, parseDuration, systemClock } from 'holdfast/backend';
-import {
-  abortAfter,
-  abortable,
-  deferred,
-  inBackground,
-  readBody,
-  sleep,
-  text,
-} from 'holdfast/internal';
+import { abortAfter, abortable, inBackground, readBody, sleep, text } from 'holdfast/internal';
 import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
 
@@ -71,7 +63,7 @@ export async function askWitnesses<T>(
       failures.set(witness, reasonOf(error));
     }
   };
-  const result = deferred<readonly T[]>();
+  const result = Promise.withResolvers<readonly T[]>();
   const decide = (): void => {
     if (isQuorum(quorum, new Set(answers.keys()))) {
       result.resolve([...answers.values()]);

@@ -1,10 +1,10 @@
 /** Checks that a value can only be encoded in one way. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { fromBase64, fromBase64url, toBase64, toBase64url } from './base64.ts';
 
-it('decodes what it encoded', () => {
-  fc.assert(
+it('decodes what it encoded', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       expect(fromBase64(toBase64(bytes))).toEqual(Buffer.from(bytes));
       expect(fromBase64url(toBase64url(bytes))).toEqual(Buffer.from(bytes));

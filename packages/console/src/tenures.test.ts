@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
 import { bars, layOut, Tenures } from './tenures.ts';
@@ -80,10 +80,10 @@ test('an unknown end lies before the first known time of a later holder', () => 
   ]);
 });
 
-test('no bar overlaps an exclusive one, whatever the clocks say', () => {
+test('no bar overlaps an exclusive one, whatever the clocks say', async () => {
   const time = fc.option(fc.nat(120), { nil: undefined });
   const holds = fc.array(fc.tuple(fc.constantFrom('exclusive', 'shared'), time, time));
-  fc.assert(
+  await fc.assert(
     fc.property(holds, (all) => {
       const tenures = new Tenures();
       for (const [token, [mode, heldSinceMs, seenMs]] of all.entries())

@@ -10,7 +10,6 @@ import { installed } from '#support/servers/daemon.ts';
 import { STORES } from '#support/stores/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
-import { deferred } from '../../holdfast/src/base/deferred.ts';
 import { listenAt } from '../../holdfast/src/cli/address.ts';
 import type { Holdfast } from '../../holdfast/src/database/holdfast.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
@@ -189,7 +188,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
 
   test("shows a job's progress and unique key in the list and on its page", async () => {
     const { holdfast, page, visit, click, texts } = await start();
-    const end = deferred<void>();
+    const end = Promise.withResolvers<void>();
     const exports = holdfast.defineJob('export', (_, job) => {
       job.updateProgress(42);
       return end.promise;

@@ -19,7 +19,6 @@ export {
 export { crc32c } from './base/checksum.ts';
 export { abortAfter, inBackground, sleep, waitAtMost } from './base/clock.ts';
 export { SerialQueue } from './base/collections/serial-queue.ts';
-export { type Deferred, deferred } from './base/deferred.ts';
 export { CLIENT_CERTIFICATE_ADVICE, clientTls, tlsAdvice } from './base/node/client-tls.ts';
 export { makeDirectory } from './base/node/directories.ts';
 export { type Ed25519Pair, generateEd25519, publicEd25519 } from './base/node/ed25519.ts';

@@ -7,7 +7,6 @@ import { listLockSchedules, makeOverdue, runOnce, YEARLY } from '#support/schedu
 import { freshDirectory, installed } from '#support/servers/daemon.ts';
 import { startEtcd } from '#support/servers/etcd.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { deferred } from '../src/base/deferred.ts';
 import { connect, type LockClient } from '../src/client/client.ts';
 import { removeLockSchedule } from '../src/operator/schedules.ts';
 import { findStores } from '../src/operator/stores.ts';
@@ -90,7 +89,7 @@ describe('a full store is emptied', () => {
 
 test('on a full store, a schedule can be stopped during a run and before one', async () => {
   const locks = await open(freshDirectory('full'));
-  const [hasBegun, mayEnd] = [deferred<void>(), deferred<void>()];
+  const [hasBegun, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const blocker = await locks.acquire('due');
   for (const name of ['running', 'due']) await makeOverdue(locks, name);
   const running = locks.schedule('running', YEARLY, () =>

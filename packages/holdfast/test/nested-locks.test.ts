@@ -9,7 +9,6 @@ import { statsOf } from '#support/client-stats.ts';
 import { freshDirectory, installed } from '#support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { ManualClock } from '../src/base/clock.ts';
-import { deferred } from '../src/base/deferred.ts';
 import { connect, type LockClient } from '../src/client/client.ts';
 import type { Grant } from '../src/client/grant.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
@@ -107,7 +106,7 @@ test.skipIf(!installed(...postgresCommands))(
     const database = await startPostgres();
     const pool = new pg.Pool({ connectionString: database.url, max: 1 });
     onTestFinished(() => pool.end().then(() => database.stop()));
-    const [connected, waiting] = [deferred<void>(), deferred<void>()];
+    const [connected, waiting] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const app = express();
     app.get('/first', async (_request, response) => {
       await other.withLock('a', async () => {

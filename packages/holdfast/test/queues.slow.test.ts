@@ -12,7 +12,6 @@ import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { within } from '#support/waiting.ts';
-import { deferred } from '../src/base/deferred.ts';
 import { connect } from '../src/client/client.ts';
 import { createHoldfast } from '../src/database/postgres/index.ts';
 
@@ -84,7 +83,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   /** Runs a job of a queue twice at the same time. */
   async function runQueue(code: string): Promise<void> {
-    const [second, both] = [deferred<void>(), deferred<void>()];
+    const [second, both] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     let [started, ended] = [0, 0];
     /** The first attempt resumes once the second finishes. */
     const sumUp = async (): Promise<number> => {
@@ -114,7 +113,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
    */
   async function pauseWithinStep(common: string): Promise<unknown> {
     const code = common.replace('process.env.DATABASE_URL', `'${postgres.url}'`);
-    const [paused, resumed] = [deferred<void>(), deferred<void>()];
+    const [paused, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const pause = async (step: string): Promise<void> => {
       const other = await connect(postgres.url);
       await other.forceRelease(step, { reason: 'paused' });

@@ -25,8 +25,8 @@ const SUITE_MS_MAX = 120_000;
 
 const compilerOptions = {
   strict: true,
-  target: 'es2022',
-  lib: ['es2023', 'esnext.disposable'],
+  target: 'esnext',
+  lib: ['es2026', 'esnext.disposable'],
   types: ['node'],
   module: 'nodenext',
   rewriteRelativeImportExtensions: true,

@@ -18,7 +18,6 @@ import { startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import { STORE_PACKAGES } from '#support/stores/index.ts';
 import { eventually, within } from '#support/waiting.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { connect, HoldfastError, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
@@ -336,7 +335,7 @@ async function pauseHolder(world: World): Promise<Seen[]> {
 /** The database is killed while each job is in its transaction. The control has a fenced transaction in `locks.schedule`. */
 async function restartDuringRun(world: World): Promise<Seen[]> {
   const { locks, shops } = world;
-  const restarted = deferred<void>();
+  const restarted = Promise.withResolvers<void>();
   const working = new Set<string>();
   const seen = compare(world, 'run', async ({ orm }, seat, isGuarded) => {
     await using holdfast = await openHoldfast(world.adminUrl, orm, { locks });

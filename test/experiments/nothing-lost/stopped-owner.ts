@@ -176,7 +176,7 @@ async function putAll(
 async function hasStopped({ child }: Running): Promise<boolean> {
   // strace stops each thread briefly at every call. Only several checks in a row prove that the
   // signal has stopped all.
-  for (let checks = 0; child.exitCode === null && child.signalCode === null; ) {
+  for (let checks = 0; child.exitCode === null && child.signalCode === null;) {
     checks = isStopped(child.pid!) ? checks + 1 : 0;
     if (checks === CHECKS) return true;
     await pause(3);

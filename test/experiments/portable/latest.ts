@@ -14,12 +14,11 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { delimiter, dirname, join, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { CLIENTS_PAGE, findPins, readTestedClients } from '#support/client-versions.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { listFiles } from '../../../scripts/markdown.ts';
 import { experiment as orms } from '../no-stale-write/orms.ts';
-import { installProgram } from '../support/conda.ts';
 
 const STEP_MS_MAX = 480_000;
 const SUITES = {
@@ -39,7 +38,7 @@ const SUITES = {
 };
 
 export const experiment: Experiment = {
-  about: 'the guards work with the newest published version of each database client, on Node.js 24',
+  about: 'the guards work with the newest published version of each database client',
   needs: { ...orms.needs, 'redis-server': 'redis-server' },
   run,
 };
@@ -103,12 +102,10 @@ function copyRepository({ scratch, cleanup }: Context): Copy {
     cpSync(file, join(folder, file), { verbatimSymlinks: true });
   mkdirSync(join(folder, '.cache'));
   symlinkSync(resolve('.cache/conda-forge'), join(folder, '.cache/conda-forge'));
-  const bin = dirname(installProgram(scratch, 'nodejs=24', 'node'));
-  const env = { ...process.env, PATH: bin + delimiter + process.env.PATH };
   return {
     folder,
     async run(program, args) {
-      const child = spawn(program, args, { cwd: folder, env, timeout: STEP_MS_MAX });
+      const child = spawn(program, args, { cwd: folder, timeout: STEP_MS_MAX });
       const ended = once(child, 'close');
       cleanup(() => child.kill() && ended);
       const chunks: Buffer[] = [];

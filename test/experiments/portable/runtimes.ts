@@ -40,10 +40,7 @@ type Runtime = (env: Environment) => Promise<{ version: string; output: string }
 type Outcome = Readonly<Record<'late' | 'guarded' | 'control', string>>;
 
 const RUNTIMES: Readonly<Record<string, Runtime>> = {
-  'node 20': fromConda('nodejs=20', 'node'),
-  'node 22': fromConda('nodejs=22', 'node'),
-  'node 24': fromConda('nodejs=24', 'node'),
-  'node 26': fromConda('nodejs=26', 'node'),
+  node: fromConda('nodejs=26', 'node'),
   bun: fromConda('bun', 'bun'),
   deno: fromConda('deno', 'deno', 'run', '--allow-all'),
   'esbuild, minified': inBundle,
@@ -51,7 +48,7 @@ const RUNTIMES: Readonly<Record<string, Runtime>> = {
 };
 
 export const experiment: Experiment = {
-  about: 'the package tarball fences writes with Node.js 20 to 26, Bun, Deno, esbuild, and Next.js',
+  about: 'the package tarball fences writes with Node.js, Bun, Deno, esbuild, and Next.js',
   needs: { initdb: 'postgresql' },
   run,
 };

@@ -5,11 +5,10 @@
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { startPostgres } from '#support/servers/postgres.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { pack } from '../../../scripts/packed.mjs';
-import { installProgram } from '../support/conda.ts';
 
 const SOURCES = 'test/experiments/portable/test-runners';
 const TESTS = 17;
@@ -154,14 +153,8 @@ function runTests(
 ) {
   const report = join(folder, 'report.json');
   rmSync(report, { force: true });
-  // NestJS 12 consists of ES modules, which Jest can require only on a newer Node.js.
-  const [node, ...flags] =
-    jest && nest === '12'
-      ? [
-          installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node'),
-          '--experimental-vm-modules',
-        ]
-      : [process.execPath];
+  // NestJS 12 consists of ES modules, which Jest can only require with this flag.
+  const flags = jest && nest === '12' ? ['--experimental-vm-modules'] : [];
   const runner = jest
     ? ['node_modules/jest/bin/jest.js', '--runInBand', '--verbose', '--json']
     : [
@@ -172,7 +165,7 @@ function runTests(
         '--reporter=json',
       ];
   const { stdout, stderr, error } = spawnSync(
-    node!,
+    process.execPath,
     [...flags, ...runner, `--outputFile=${report}`, '-t', tests],
     {
       cwd: folder,

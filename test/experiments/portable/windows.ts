@@ -1,6 +1,6 @@
 /**
  * Runs the package tarballs on Node.js for Windows under Wine, which doesn't create symbolic links.
- * The servers run on Linux, and `taskkill /t`, `tsx`, and `cp` are emulated (see `windows/`).
+ * The servers run on Linux, and `taskkill /t` and `cp` are emulated (see `windows/`).
  *
  * Select checks and controls with `--only tutorial,npm`.
  */

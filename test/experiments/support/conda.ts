@@ -6,7 +6,7 @@ import { locate } from '../../../scripts/packages.mjs';
 
 const INSTALL_MS_MAX = 300_000;
 
-/** Installs a package such as `nodejs=22` below `parent`, unless it is there. Returns the path of its program. */
+/** Installs a package such as `nodejs=26` below `parent`, unless it is there. Returns the path of its program. */
 export function installProgram(parent: string, spec: string, program: string): string {
   const folder = join(parent, spec.replace('=', '-'));
   const path = join(folder, 'bin', program);

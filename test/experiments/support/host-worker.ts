@@ -1,6 +1,5 @@
 /** Lets a proof exchange messages with a program that runs on an emulated host. */
 import type { ChildProcess } from 'node:child_process';
-import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { type Hosts, runOn } from './hosts.ts';
@@ -11,7 +10,7 @@ interface AnyMessage {
 
 export class HostWorker<Order, Message extends AnyMessage> {
   readonly process: ChildProcess;
-  readonly #answers = new Map<string, Deferred<Message>>();
+  readonly #answers = new Map<string, PromiseWithResolvers<Message>>();
 
   private constructor(child: ChildProcess, receive: (message: Message) => void) {
     this.process = child;
@@ -47,7 +46,7 @@ export class HostWorker<Order, Message extends AnyMessage> {
   }
 
   #next(type: string): Promise<Message> {
-    const answer = deferred<Message>();
+    const answer = Promise.withResolvers<Message>();
     this.#answers.set(type, answer);
     return answer.promise;
   }

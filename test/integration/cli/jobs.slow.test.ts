@@ -3,22 +3,18 @@
  * and metrics.
  */
 
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { tmpdir } from 'node:os';
-import { dirname, join, relative } from 'node:path';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import pg from 'pg';
 import { Registry } from 'prom-client';
-import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { failed, runCommand } from '#support/commands.ts';
 import { temporaryDirectory } from '#support/directory.ts';
 import { listLockSchedules, runOnce } from '#support/schedules.ts';
 import { freePort, installed } from '#support/servers/daemon.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { postgresCommands } from '#support/servers/postgres.ts';
-import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { STORES, type StoreName } from '#support/stores/index.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/database/holdfast.ts';
@@ -44,10 +40,9 @@ vi.setConfig({ testTimeout: 300_000 });
 const NEEDS = {
   postgres: postgresCommands,
   mysql: ['mariadbd'],
-  sqlite: ['g++', 'make'],
+  sqlite: [],
   mongodb: ['mongod'],
 };
-const lacksSqlite = !installed(...NEEDS.sqlite);
 const SECRET = 'tok_secret';
 const CHECKPOINT = 987_654_321_987;
 const DATA = new RegExp(`${SECRET}|${CHECKPOINT}`);
@@ -63,23 +58,6 @@ const HOSTILE = '\u001b[2J\u009b1m\u202e\r';
 const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
 const poll = <T>(read: () => T) => expect.poll(read, { timeout: 60_000, interval: 200 });
 const fail = (): Promise<never> => Promise.reject(new Error(`no paper${HOSTILE}`));
-
-// The CLI loads better-sqlite3 without the `nativeBinding` option, so the addon must be on that
-// package's search path.
-beforeAll(async () => {
-  if (lacksSqlite) return;
-  const addon = await buildBetterSqlite();
-  const root = dirname(createRequire(import.meta.url).resolve('better-sqlite3/package.json'));
-  const compiled = mkdtempSync(join(tmpdir(), 'holdfast-addon-'));
-  const folder = join(compiled, process.versions.node, process.platform, process.arch);
-  mkdirSync(folder, { recursive: true });
-  symlinkSync(addon, join(folder, 'better_sqlite3.node'));
-  vi.stubEnv('NODE_BINDINGS_COMPILED_DIR', relative(root, compiled));
-  return () => {
-    vi.unstubAllEnvs();
-    rmSync(compiled, { recursive: true });
-  };
-}, 600_000);
 
 /** The store would install MySQL, which takes minutes. */
 async function startMariaDb(): Promise<string> {
@@ -389,7 +367,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
   test('a decision is refused if a response has come since its command was printed', async () => {
     const { holdfast, run, expectFindings } = await start();
-    const response = deferred<string>();
+    const response = Promise.withResolvers<string>();
     for (const id of ['pay', 'mail'])
       await expect(
         holdfast.effect(id, () => response.promise, {
@@ -420,7 +398,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
 
   test("a replica awaiting a job and an identical late response don't need manual intervention", async () => {
     const { holdfast, openHoldfast, expectFindings } = await start();
-    const [late, end] = [deferred<string>(), deferred<void>()];
+    const [late, end] = [Promise.withResolvers<string>(), Promise.withResolvers<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
     await poll(() => holdfast.effect('pay', call, { idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
       'paid',
@@ -447,7 +425,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await run('cron run billing --extra');
     await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
     await holdfast
-      .defineJob('import', (_, { attempt }) => attempt === 1 && deferred().promise)
+      .defineJob('import', (_, { attempt }) => attempt === 1 && Promise.withResolvers().promise)
       .enqueue(undefined, { id: 'a' });
     await reach(holdfast, 'import', { running: 1 });
     await query(
@@ -811,7 +789,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const doctor = await expectFindings(holdfast, ['failed-job']);
     expect(await scrape(holdfast)).toContain('holdfast_jobs{name="mail",state="failed"} 100000');
     const ids: string[] = [];
-    for (let after: string | undefined = ''; after !== undefined; ) {
+    for (let after: string | undefined = ''; after !== undefined;) {
       // This is the console's list, which would take 2,000 requests at the console's page length.
       const page: ReportPage<JobReport> = await holdfast.jobBrowser.list({
         state: 'failed',

@@ -12,7 +12,6 @@ import { asRole } from '#support/orms/database.ts';
 import { hasPostgres, startClient } from '#support/postgres-backend.ts';
 import { runOnce } from '#support/schedules.ts';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
 import { createHoldfast as createPostgresHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { createHoldfast as createSqliteHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
@@ -142,7 +141,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('a loss aborts the signal, whose listeners cannot write', async () => {
       const { holdfast, sell } = await shop.open();
-      const written = deferred<string>();
+      const written = Promise.withResolvers<string>();
       const leave = await stayInside((stay) =>
         holdfast.follow(shop.seat, ({ signal }) => {
           signal.addEventListener('abort', () => outcomeOf(sell('old')).then(written.resolve));
@@ -174,7 +173,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('after the time limit, the lock is free, and the work cannot write', async () => {
       const { holdfast, sell } = await shop.open();
-      const written = deferred<string>();
+      const written = Promise.withResolvers<string>();
       const work = ({ signal }: { signal: AbortSignal }) =>
         once(signal, 'abort').then(() => outcomeOf(sell('old')).then(written.resolve));
       const call = holdfast.follow(shop.seat, work, { holdTimeout: '50ms' });
@@ -319,7 +318,11 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('another replica takes over a job whose attempt hangs', async () => {
       const [first, second] = [await shop.open(), await shop.open()];
-      const [entered, wake, written] = [deferred<void>(), deferred<void>(), deferred<string>()];
+      const [entered, wake, written] = [
+        Promise.withResolvers<void>(),
+        Promise.withResolvers<void>(),
+        Promise.withResolvers<string>(),
+      ];
       const hang = async (): Promise<void> => {
         entered.resolve();
         await wake.promise;
@@ -344,7 +347,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 
     test('an attempt that was replaced before it got its lock does not begin', async () => {
       const { holdfast, sell } = await shop.open();
-      const outcome = deferred<string>();
+      const outcome = Promise.withResolvers<string>();
       const jobs = holdfast.defineJob(shop.seat, async (_, job) => {
         await shop.other.jobs.cancel(shop.seat, '1');
         outcome.resolve(await outcomeOf(holdfast.follow(job, () => sell('old'))));
@@ -421,7 +424,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('an unawaited bypass does not fail the work, and is free after the commit', async () => {
     const { holdfast, sell } = await shop.open({ follow: followQueries({ strict: true }) });
-    const committed = deferred<void>();
+    const committed = Promise.withResolvers<void>();
     let later: Promise<unknown> | undefined;
     await holdfast.withLock(shop.seat, async (tx) => {
       later = committed.promise.then(() => sell('later'));

@@ -6,7 +6,6 @@ import { ORMS } from '#support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
 import type { Library } from '#support/orms/libraries.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { captureContexts } from '../../../packages/holdfast/src/base/node/async-context.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/postgres/index.ts';
@@ -119,7 +118,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     test('a refused commit does not pass an ended backend on to a waiting request', async () => {
       const grant = await shop.locks.acquire(shop.seat);
       const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
-      const isFull = deferred<void>();
+      const isFull = Promise.withResolvers<void>();
       const innocent = outcomeOf(isFull.promise.then(() => sell('innocent')));
       const late = holdfast.follow(grant, () =>
         orm.transact(async (tx) => {
@@ -139,7 +138,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('a leftover task of failed work stays refused', async () => {
-      const go = deferred<void>();
+      const go = Promise.withResolvers<void>();
       let leftover: Promise<unknown> | undefined;
       const failed = holdfast.follow(shop.seat, () => {
         leftover = go.promise.then(() => sell('old'));
@@ -222,7 +221,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     'Prisma keeps the batches of one run apart, if %s is first',
     async (first) => {
       const { holdfast, client } = await openWith('Prisma');
-      const turns = { old: deferred<void>(), innocent: deferred<void>() };
+      const turns = { old: Promise.withResolvers<void>(), innocent: Promise.withResolvers<void>() };
       const batch = (customer: keyof typeof turns) =>
         turns[customer].promise.then(() =>
           client.$transaction([

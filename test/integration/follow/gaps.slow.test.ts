@@ -9,7 +9,6 @@ import { Kysely, PostgresDialect } from 'kysely';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { openMikroOrm } from '#support/orms/libraries.ts';
 import { connectPg, hasPostgres, startClient } from '#support/postgres-backend.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   createHoldfast,
   protectTable,
@@ -31,7 +30,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   const GAPS: Record<string, (opened: Awaited<ReturnType<typeof shop.open>>) => Promise<unknown>> =
     {
       'a batcher that another request has started'({ holdfast, sell }) {
-        const batch = deferred<string>();
+        const batch = Promise.withResolvers<string>();
         const flushed = batch.promise.then(sell);
         return shop.followReplaced(holdfast, () => {
           batch.resolve('old');
@@ -39,7 +38,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         });
       },
       async 'a task that outlives successful work'({ holdfast, sell }) {
-        const replaced = deferred<void>();
+        const replaced = Promise.withResolvers<void>();
         const { task } = await holdfast.follow(shop.seat, () => ({
           task: replaced.promise.then(() => sell('old')),
         }));
@@ -48,7 +47,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         await task;
       },
       async 'an unawaited write beside a tx'({ holdfast, sell }) {
-        const write = deferred<unknown>();
+        const write = Promise.withResolvers<unknown>();
         await Promise.all([
           write.promise,
           holdfast.withLock(shop.seat, () => write.resolve(sell('old'))),
@@ -69,7 +68,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       },
       'the listener of a stream that is older than the work'({ holdfast, sell }) {
         const upload = new PassThrough({ encoding: 'utf8' });
-        const listening = deferred<void>();
+        const listening = Promise.withResolvers<void>();
         void listening.promise.then(() => upload.write('old'));
         return shop.followReplaced(
           holdfast,

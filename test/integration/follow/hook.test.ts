@@ -6,17 +6,16 @@
 import { NestFactory } from '@nestjs/core';
 import { PgInstrumentation } from '@opentelemetry/instrumentation-pg';
 import {
-  BasicTracerProvider,
   InMemorySpanExporter,
   SimpleSpanProcessor,
-} from '@opentelemetry/sdk-trace-base';
+  TracerProvider,
+} from '@opentelemetry/sdk-trace';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { openPrisma } from '#support/orms/libraries.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { listLockSchedules, makeOverdue, YEARLY } from '#support/schedules.ts';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   Cron,
   DatabaseCron,
@@ -66,7 +65,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const tracing = new PgInstrumentation();
     onTestFinished(() => tracing.disable());
     tracing.setTracerProvider(
-      new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
+      new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
     );
     const { holdfast, sell } = await shop.open({}, shop.openPoolOf(loadCopyOfPg()));
     for (const isOn of [true, false, true]) {
@@ -133,7 +132,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       'with follow: %s, the leftover tasks of failed methods',
       async (follow) => {
         const [forTick, forJob] = [await shop.open(), await shop.open()];
-        const ended = deferred<void>();
+        const ended = Promise.withResolvers<void>();
         const leftovers: Promise<unknown>[] = [];
         const method = async (payloadOrRun: unknown) => {
           await forTick.sell(typeof payloadOrRun === 'string' ? payloadOrRun : 'tick');

@@ -7,7 +7,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import fastq from 'fastq';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   protectTable,
   unprotectTable,
@@ -30,7 +29,10 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('a shared queue cannot run the task of slow replaced work in the context of its successor', async () => {
     const { holdfast, sell } = await shop.open();
-    const [successorQueued, late] = [deferred<void>(), deferred<string>()];
+    const [successorQueued, late] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<string>(),
+    ];
     const queue = fastq.promise((customer: string) => sell(customer), 1);
     await abandon(holdfast, async () => {
       await Promise.race([successorQueued.promise, sleep(1_000)]);
@@ -48,7 +50,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const { holdfast, sell } = await shop.open();
     await protectTable(shop.owner, 'sales', { lock: '{seat}' });
     onTestFinished(() => unprotectTable(shop.owner, 'sales'));
-    const [wake, late] = [deferred<void>(), deferred<string>()];
+    const [wake, late] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()];
     const queue = fastq.promise((customer: string) => sell(customer), 1);
     await abandon(holdfast, async () => {
       await wake.promise;
@@ -71,7 +73,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('a hung callback blocks only its own lock in its own process, and only until it returns', async () => {
     const [{ holdfast, sell }, replica] = [await shop.open(), await shop.open()];
-    const ended = deferred<void>();
+    const ended = Promise.withResolvers<void>();
     await abandon(holdfast, () => ended.promise);
     await holdfast.follow(`${shop.seat}/other`, () => {});
     expect(countWarnings()).toBe(0);
@@ -88,7 +90,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('a signal aborts the wait for a hung callback, and wait: 0 skips it', async () => {
     const { holdfast, sell } = await shop.open();
-    const ended = deferred<void>();
+    const ended = Promise.withResolvers<void>();
     await abandon(holdfast, () => ended.promise);
     const call = holdfast.follow(shop.seat, () => sell('ann'), {
       signal: AbortSignal.timeout(300),
@@ -105,7 +107,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
 
   test('a job whose earlier attempt hangs in this process uses up its retries, and can be retried later', async () => {
     const { holdfast, sell } = await shop.open();
-    const [entered, wake] = [deferred<void>(), deferred<void>()];
+    const [entered, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     let runs = 0;
     const jobs = holdfast.defineJob(shop.seat, (_, job) =>
       holdfast.follow(job, async () => {

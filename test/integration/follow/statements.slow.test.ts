@@ -11,7 +11,6 @@ import { connectPg, hasPooler, hasPostgres } from '#support/postgres-backend.ts'
 import { startPgBouncer, startStandby } from '#support/servers/postgres.ts';
 import { startProxy } from '#support/servers/proxy.ts';
 import { eventually, within } from '#support/waiting.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { FAILURE, INSERT, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 type Use = (client: pg.Client, seat: string) => Promise<unknown>;
@@ -120,7 +119,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         const see = () => query(client).catch(({ message, position }) => ({ message, position }));
         const expected = await see();
         expect(await holdfast.follow(shop.seat, see), name).toEqual(expected);
-        const seen = deferred<unknown>();
+        const seen = Promise.withResolvers<unknown>();
         await outcomeOf(shop.followReplaced(holdfast, () => see().then(seen.resolve)));
         if (name !== 'no rows') expect(await seen.promise, name).toEqual(expected);
         await sell('innocent', client);
@@ -202,7 +201,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       const late = shop.followUnaware(holdfast, (replace) => {
         // The snapshot of a check precedes its locks by microseconds. An imported one makes that gap as wide as needed.
         const begin = `begin isolation level ${level}`;
-        const snapshot = deferred<string>();
+        const snapshot = Promise.withResolvers<string>();
         const written = snapshot.promise.then((id) =>
           transact(pool, (tx) => sell('old', tx), `${begin}; set transaction snapshot '${id}'`),
         );

@@ -10,7 +10,6 @@ import { listening } from '#support/listening.ts';
 import { eventually } from '#support/waiting.ts';
 import type { Operation, Result } from '../../../packages/holdfast/src/backend/contract.ts';
 import { copy } from '../../../packages/holdfast/src/backend/copy.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { command } from '../../../packages/holdfast/src/cli/locks/api.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { write } from '../../../packages/holdfast/src/client/write.ts';
@@ -69,7 +68,7 @@ function delayFirst(
   locks: LockClient,
   matches: (operation: Operation) => boolean,
 ): Promise<() => void> {
-  const [sent, arrival] = [deferred<() => void>(), deferred<void>()];
+  const [sent, arrival] = [Promise.withResolvers<() => void>(), Promise.withResolvers<void>()];
   let isFirst = true;
   intercept(locks, matches, async (apply) => {
     if (!isFirst) return await apply();
@@ -142,7 +141,7 @@ test("a retry gets the original request's grant when that caller disconnected an
   intercept(locks, isCommit, async (apply) => {
     await apply();
     left.abort();
-    return deferred<never>().promise;
+    return Promise.withResolvers<never>().promise;
   });
   await expect(api.acquire({ name }, key, left.signal)).rejects.toThrow('aborted');
   const held = await other.api.acquire({ name }, key);

@@ -9,7 +9,6 @@ import { afterAll, beforeAll, type TestContext } from 'vitest';
 import { openPool } from '#support/orms/database.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   createHoldfast,
   type Holdfast,
@@ -90,7 +89,7 @@ export function usePostgres(): (context: TestContext) => Promise<App> {
 
 /** Returns a function whose calls all wait until there have been `count` of them. */
 export function barrier(count: number): () => Promise<void> {
-  const { promise, resolve } = deferred<void>();
+  const { promise, resolve } = Promise.withResolvers<void>();
   let calls = 0;
   return () => {
     if (++calls === count) resolve();

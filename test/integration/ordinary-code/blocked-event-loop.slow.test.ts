@@ -10,10 +10,10 @@ import { times } from './app.ts';
 import type { Message, Settings } from './cpu-worker.ts';
 
 const LIMIT = { timeout: 240_000 };
-const NEEDS = { postgres: 'initdb', mysql: 'mariadbd', mongodb: 'mongod', sqlite: 'g++' };
+const NEEDS = { postgres: ['initdb'], mysql: ['mariadbd'], mongodb: ['mongod'], sqlite: [] };
 
 async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
-  skip(!installed(NEEDS[store]));
+  skip(!installed(...NEEDS[store]));
   const scratch = freshDirectory('cpu');
   onTestFinished(() => rmSync(scratch, { recursive: true }));
   const cleanup = (stop: () => unknown) => onTestFinished(async () => void (await stop()));

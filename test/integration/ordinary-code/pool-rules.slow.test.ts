@@ -6,7 +6,6 @@ import { openPool } from '#support/orms/database.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { startRedis } from '#support/servers/redis.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import { barrier, times, usePostgres } from './app.ts';
 
@@ -143,7 +142,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
 
   test('every call finishes although one connection attempt hangs', async (context) => {
     const { holdfast, hangNextConnect } = await openTwo(context, backend);
-    const [isInside, isFreed] = [deferred<void>(), deferred<void>()];
+    const [isInside, isFreed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const slow = holdfast.withLock('slow', () =>
       Promise.all([isInside.resolve(), isFreed.promise]),
     );
@@ -189,7 +188,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
 
   test('tryWithLock sees that this process holds the lock, even if every slot is taken', async (context) => {
     const { holdfast } = await openTwo(context, backend);
-    const [waitUntilAllAreInside, isFreed] = [barrier(9), deferred<void>()];
+    const [waitUntilAllAreInside, isFreed] = [barrier(9), Promise.withResolvers<void>()];
     const stay = () => waitUntilAllAreInside().then(() => isFreed.promise);
     const holders = times(8, (at) => holdfast.withLock(`reports/${at}`, stay));
     await waitUntilAllAreInside();
@@ -211,7 +210,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
 
   test("a call gives its lock back while one of its `guards` doesn't respond", async (context) => {
     const { holdfast, other } = await openTwo(context, backend);
-    const [isFencing, isBack] = [deferred<void>(), deferred<void>()];
+    const [isFencing, isBack] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const guard = { fence: () => Promise.resolve(isFencing.resolve()).then(() => isBack.promise) };
     const call = holdfast.withLock('stock', selectOne, { guards: [guard] });
     await isFencing.promise;
@@ -260,7 +259,7 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
 
   test("a callback that keeps making nested calls doesn't starve other calls", async (context) => {
     const { holdfast } = await openTwo(context, 'PostgreSQL');
-    const [waitUntilBusy, isBusy] = [barrier(8), deferred<void>()];
+    const [waitUntilBusy, isBusy] = [barrier(8), Promise.withResolvers<void>()];
     let isDone = false;
     const repeat = async (name: string) => {
       while (!isDone) await holdfast.withLock(name, () => waitUntilBusy().then(isBusy.resolve));

@@ -4,7 +4,6 @@
  */
 import { describe, type TestContext, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { CloseOptions, Job } from '../../../packages/holdfast/src/index.ts';
 import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
 
@@ -15,8 +14,8 @@ const DRAIN = { drain: '1h' } as const;
 /** Holds up the first email, and with it the others, until the deployment has started. */
 class Mailer {
   readonly sent: string[] = [];
-  readonly #isSending = deferred<void>();
-  readonly #isDeploying = deferred<void>();
+  readonly #isSending = Promise.withResolvers<void>();
+  readonly #isDeploying = Promise.withResolvers<void>();
   #first: Promise<unknown> | undefined;
 
   sendAll(effects: Pick<Job<unknown>, 'effect'>, wrap: Wrap): Promise<unknown> {
@@ -99,7 +98,7 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     const app = await startApp(context);
     const { holdfast } = await app.open();
     const wrap = app.wrapIn(library, 2);
-    const isCalling = deferred<void>();
+    const isCalling = Promise.withResolvers<void>();
     const jobs = holdfast.defineJob('newsletter', async (_, job) => {
       for (const user of USERS)
         wrap(() => {
@@ -130,7 +129,7 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
     const { app, old, next, mailer } = await setUp(context);
     const other = await app.open();
     const queue = app.wrapIn('fastq', 1);
-    const areQueued = deferred<void>();
+    const areQueued = Promise.withResolvers<void>();
     void queue(() => areQueued.promise);
     const send = async () => {
       const sending = mailer.sendAll(other.holdfast, queue);
@@ -149,7 +148,7 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
     const app = await startApp(context);
     const { holdfast } = await app.open();
     const queue = app.wrapIn('fastq', 1);
-    const [isQueueBusy, areQueued] = [deferred<void>(), deferred<void>()];
+    const [isQueueBusy, areQueued] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const sent: string[] = [];
     const blockQueue = async () => {
       await queue(() => {

@@ -22,7 +22,6 @@ import {
 import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/client/client.ts';
 import { CLEANUP_MS_MAX, isServerless } from '../../../packages/holdfast/src/client/serverless.ts';
 import {
@@ -267,7 +266,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
 
   test('a job that fails beside its running effect saves the answer first', async () => {
     const { holdfast } = await open();
-    const failure = deferred<never>();
+    const failure = Promise.withResolvers<never>();
     const call = (): Promise<number> => {
       failure.reject(new Error('own'));
       return pause(300, 7);
@@ -311,7 +310,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
 
   test('hands its job over when the last caller has given up', async () => {
     const { holdfast } = await open();
-    const hasCommitted = deferred<AbortSignal>();
+    const hasCommitted = Promise.withResolvers<AbortSignal>();
     const jobs = holdfast.defineJob(
       'a',
       async (_, job) => {

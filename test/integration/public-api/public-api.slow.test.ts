@@ -14,8 +14,8 @@ import { tool } from '../../../scripts/tool.mjs';
 const FILES = ['program.ts', 'misuse.ts'];
 const compilerOptions = {
   strict: true,
-  target: 'es2022',
-  lib: ['es2023', 'esnext.disposable'],
+  target: 'esnext',
+  lib: ['es2026', 'esnext.disposable'],
   types: ['node'],
   module: 'nodenext',
 };

@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
   Holdfast,
   HoldfastOptions,
@@ -77,7 +76,7 @@ export async function waitForQueue(locks: LockClient, name: string, length: numb
 export async function stayInside<T>(
   call: (stay: () => Promise<void>) => Promise<T>,
 ): Promise<() => Promise<T>> {
-  const [entered, wake] = [deferred<void>(), deferred<void>()];
+  const [entered, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const outcome = call(() => {
     entered.resolve();
     return wake.promise;

@@ -5,24 +5,19 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import type { Sale } from '#support/orms/libraries.ts';
 import { freshDirectory } from '#support/servers/daemon.ts';
-import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
 import type { OpenClient, Server } from './pair.ts';
 
 const unused = () => assert.fail('only work that awaits needs this');
 
-/** Returns a function that connects. Both drivers have all that is used here. */
-type Load = () => Promise<(path: string) => Database.Database>;
+/** Opens a connection. The fixtures only use methods that both drivers have. */
+type Connect = (path: string) => Database.Database;
 
-const loadBetterSqlite: Load = async () => {
-  const nativeBinding = await buildBetterSqlite();
-  return (path) => new Database(path, { nativeBinding });
-};
+const connectBetterSqlite: Connect = (path) => new Database(path);
 
-export function sqliteClient(load: Load = loadBetterSqlite): OpenClient {
+export function sqliteClient(connect: Connect = connectBetterSqlite): OpenClient {
   return async (path) => {
-    const connect = await load();
     return {
       guard: async (options) =>
         (await createHoldfast(() => connect(path), options)) as Holdfast<Database.Database>,
@@ -41,17 +36,17 @@ export function sqliteClient(load: Load = loadBetterSqlite): OpenClient {
   };
 }
 
-export async function startSqliteShop(load: Load = loadBetterSqlite): Promise<Server> {
+export async function startSqliteShop(connect: Connect = connectBetterSqlite): Promise<Server> {
   const directory = freshDirectory('sqlite');
   const url = join(directory, 'shop.db');
-  const own = (await load())(url);
+  const own = connect(url);
   own.exec('create table sales (seat text, customer text)');
   const select = own.prepare<[string], Sale>(
     'select customer from sales where seat = ? order by rowid',
   );
   return {
     url,
-    openDriver: sqliteClient(load),
+    openDriver: sqliteClient(connect),
     readCustomers: async (seat) => select.all(seat).map(({ customer }) => customer),
     addCounters: unused,
     async stop() {

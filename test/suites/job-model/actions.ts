@@ -3,8 +3,7 @@
  * overlaps with the actions after it. To add an action, add an entry to `ACTIONS`.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import fc from 'fast-check';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import * as fc from 'fast-check';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/index.ts';
 import { addResponse, describeEffect, findEffect, SCHEDULE, startReplica } from './application.ts';
 import { completionsOf } from './facts.ts';
@@ -557,7 +556,7 @@ async function enqueueInTransaction(
   const label = `enqueue ${jobs.map(describe).join(', ')} and ${ending}`;
   const write: Write = { kind: 'enqueue', label: `the transaction with ${jobs[0]!.label}` };
   const staysOpen = !database.hasOneWriter && jobs.every((job) => job.id !== 'x' && job.id !== 'y');
-  const { promise: isOpen, resolve: noteOpen } = deferred<void>();
+  const { promise: isOpen, resolve: noteOpen } = Promise.withResolvers<void>();
   const hasUniqueKey = jobs.some((job) => job.uniqueKey);
   const stayOpen = async () => {
     // MongoDB's driver may run the transaction's callback again.

@@ -1,5 +1,5 @@
 /** Generators for the actions' inputs. In each list, the first choice is the simplest, so shrinking moves toward it. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { EffectPlan, Script, Settings, Step } from './history.ts';
 
 export const MINUTE_MS = 60_000;

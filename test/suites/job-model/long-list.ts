@@ -2,7 +2,7 @@
  * A fast-check generator for lists that are slow to test. `fc.array` simplifies items before it has
  * removed the irrelevant ones, and starts over after each success, so shrinking would take hours.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** A number removes that many neighbors at a time. */
 const PASSES = [32, 16, 8, 4, 2, 1, 1, 'simplify', 1] as const;
@@ -35,8 +35,8 @@ export class LongList<T> extends fc.Arbitrary<T[]> {
     return false;
   }
 
-  shrink(_: T[], cursor: unknown): fc.Stream<fc.Value<T[]>> {
-    return fc.stream(this.#listSmaller(cursor as Cursor<T>)).map(toValue);
+  shrink(_: T[], cursor: unknown): IteratorObject<fc.Value<T[]>> {
+    return this.#listSmaller(cursor as Cursor<T>).map(toValue);
   }
 
   *#listSmaller({ items, pass, at }: Cursor<T>): Generator<Cursor<T>> {

@@ -1,5 +1,5 @@
 /** Runs random sequences until enough actions have taken effect, and shrinks the first one that breaks a promise. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ACTIONS } from './actions.ts';
 import type { Database } from './databases.ts';
 import { type Outcome, runSequence, type Sequence, sequences } from './sequence.ts';
@@ -58,7 +58,7 @@ async function check(
   let smallest: Run | undefined;
   let runs = 0;
   const deadlineMs = performance.now() + SHRINKING_MS_MAX;
-  const property = fc.asyncProperty(sequences, async (sequence) => {
+  const property = fc.property(sequences, async (sequence) => {
     if (runs++ > SHRINKS_MAX || performance.now() > deadlineMs) return true;
     // A sequence that didn't run to its end may have hung for minutes, so it isn't shrunk.
     if (first?.violation?.promise === RUNS_TO_END) return true;
@@ -68,7 +68,10 @@ async function check(
     smallest = run;
     return false;
   });
-  await fc.check(property, { seed, numRuns: 1, unbiased: true });
+  await fc.assert(property, { seed, numRuns: 1, plugins: [fc.unbiased()] }).catch((error) => {
+    // A broken promise is expected to end the search, and the caller reports it.
+    if (!smallest) throw error;
+  });
   return { first: first!, smallest };
 }
 

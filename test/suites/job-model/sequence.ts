@@ -1,5 +1,5 @@
 /** Generates a sequence of actions, runs it, and then waits for everything to settle. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import {
   ACTIONS,

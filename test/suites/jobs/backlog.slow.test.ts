@@ -7,8 +7,6 @@ import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { openPool } from '#support/orms/database.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { runCall } from '../../../packages/holdfast/src/database/postgres/job-statements.ts';
 import type { Connection } from '../../../packages/holdfast/src/database/sqlite/connection.ts';
 import { runStatement } from '../../../packages/holdfast/src/database/sqlite/job-statements.ts';
@@ -132,12 +130,12 @@ describe.skipIf(!installed('mongod'))('a long backlog on MongoDB', SLOW, () => {
   });
 });
 
-describe.skipIf(!installed('g++', 'make'))('a long backlog on SQLite', SLOW, () => {
+describe('a long backlog on SQLite', SLOW, () => {
   const openScene = useServer(startSqliteShop);
 
   test('is never scanned or sorted', async () => {
     const scene = await openScene();
-    const database = new Database(scene.server.url, { nativeBinding: await buildBetterSqlite() });
+    const database = new Database(scene.server.url);
     onTestFinished(() => void database.close());
     // SQLite doesn't count its reads, so this counts the steps of the plan that would go through a whole backlog.
     const countScans: Meter = async (statements, send) => {
@@ -217,7 +215,7 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
     turn = measured.catch(nothing);
     return measured;
   };
-  const snoozed = deferred<string>();
+  const snoozed = Promise.withResolvers<string>();
   let busyRuns = 0;
   const jobs = worker.holdfast.defineJob(JOB, (_, job) => {
     if (job.orderingKey !== BUSY.orderingKey || ++busyRuns < 3) return;

@@ -14,7 +14,7 @@ import { JOB, range, Scene, Stop } from './scene.ts';
 const DATABASES = [
   { name: 'PostgreSQL', start: startPostgresShop, poolSize: 10, isPresent: hasPostgres },
   { name: 'MySQL', start: startMysqlShop, poolSize: 10, isPresent: installed('mariadbd') },
-  { name: 'SQLite', start: startSqliteShop, poolSize: 1, isPresent: installed('g++', 'make') },
+  { name: 'SQLite', start: startSqliteShop, poolSize: 1, isPresent: true },
   { name: 'MongoDB', start: startMongoShop, poolSize: 100, isPresent: installed('mongod') },
 ];
 const IDS = range(10_000);

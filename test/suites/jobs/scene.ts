@@ -5,7 +5,6 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type {
   EffectReport,
   EffectResolution,
@@ -185,8 +184,8 @@ export async function until<T>(
 
 /** A breakpoint where code waits until the test resumes it. */
 export class Stop {
-  readonly #reached = deferred<void>();
-  readonly #released = deferred<void>();
+  readonly #reached = Promise.withResolvers<void>();
+  readonly #released = Promise.withResolvers<void>();
   readonly reached: Promise<void> = this.#reached.promise;
   readonly release: () => void = this.#released.resolve;
   readonly wait = (): Promise<void> => {

@@ -34,7 +34,7 @@ import { JOB, range, Scene, Stop } from './scene.ts';
 const DATABASES = [
   { name: 'PostgreSQL', start: startPostgresShop, isPresent: hasPostgres },
   { name: 'MySQL', start: startMysqlShop, isPresent: installed('mariadbd') },
-  { name: 'SQLite', start: startSqliteShop, isPresent: installed('g++', 'make') },
+  { name: 'SQLite', start: startSqliteShop, isPresent: true },
   { name: 'MongoDB', start: startMongoShop, isPresent: installed('mongod') },
 ];
 /** Shorter than the limits at which the servers end a wait or a transaction by themselves. */

@@ -1,6 +1,5 @@
 /** Checks that a distribution runs each name on one replica, even after faults and changes. */
 import { once } from 'node:events';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import { expectEqual, expectTrue } from '../expect.ts';
 import { type PrimitiveCase, trackSettlement, type World } from './world.ts';
@@ -131,7 +130,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
   {
     name: 'work that is slow to stop keeps its name, and a drain waits for it',
     async run(world) {
-      const cleanUp = deferred<void>();
+      const cleanUp = Promise.withResolvers<void>();
       const slow = startReplica(world, NAMES, { cleanUp: cleanUp.promise });
       await untilEachHolds(world, [slow], 6);
       const next = startReplica(world, NAMES);

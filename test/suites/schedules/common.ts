@@ -1,7 +1,6 @@
 /** The scheduling rules of `holdfast.schedule`. The cases that wait for a TTL come first. */
 import { once } from 'node:events';
 import { expect, test } from 'vitest';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   CASE_LIMIT,
   EACH_MINUTE,
@@ -111,7 +110,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     check(
       `with overlap '${overlap}', two replicas run [${all}] of three overlapping runs`,
       async (scene) => {
-        const gate = deferred<void>();
+        const gate = Promise.withResolvers<void>();
         for (const _ of [1, 2]) await scene.start({ overlap, work: () => gate.promise });
         for (const minute of [1, 2, 3]) {
           await scene.reach(minute);

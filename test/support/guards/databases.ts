@@ -3,7 +3,6 @@
  * implements every optional method.
  */
 import pg from 'pg';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { DatabaseAdapter } from '../../../packages/holdfast/src/database/adapter/contract.ts';
 import { adapterSource } from '../../../packages/holdfast/src/database/adapter/dialect.ts';
 import { Database } from '../../../packages/holdfast/src/database/database.ts';
@@ -34,7 +33,7 @@ export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
     async transaction(body, { ensureOpen, signal, waitMs, idleMs }) {
       const client = await pool.connect();
       const disconnect = () => void client.end();
-      const lost = deferred<never>();
+      const lost = Promise.withResolvers<never>();
       lost.promise.catch(disconnect);
       client.on('error', lost.reject);
       signal.addEventListener('abort', disconnect);

@@ -13,6 +13,4 @@ export type StoreName = keyof typeof STORES;
 
 export const STORE_PACKAGES = {
   mongod: 'conda-forge:mongodb',
-  'g++': 'g++',
-  make: 'make',
 } as const;

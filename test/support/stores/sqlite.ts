@@ -6,7 +6,6 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
-import { buildBetterSqlite } from './better-sqlite3.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 
 const WRITE = 'insert into notes values (?, ?) on conflict do update set value = excluded.value';
@@ -19,8 +18,7 @@ export async function loadSqlite(
 ): Promise<(path: string, options?: object) => Database.Database> {
   const isBuiltIn = client === 'node:sqlite';
   const Class: typeof Database = isBuiltIn ? (await import(client)).DatabaseSync : Database;
-  const addon = isBuiltIn ? {} : { nativeBinding: await buildBetterSqlite() };
-  return (path, options) => new Class(path, { ...addon, ...options });
+  return (path, options) => new Class(path, { ...options });
 }
 
 export function sqliteNotes(open: () => Database.Database): Notes<Database.Database> {

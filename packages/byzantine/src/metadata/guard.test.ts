@@ -6,7 +6,6 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { filesLine, propose } from '#support/metadata.ts';
 import { startLocalGroup } from '#support/witnesses.ts';
 import { openMemoryBackend } from '../../../holdfast/src/backend/memory.ts';
-import { deferred } from '../../../holdfast/src/base/deferred.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { parsePolicy } from '../policy.ts';
@@ -336,7 +335,7 @@ test("readers that ask for a future commit share one recovery, and don't block c
 test("a reader doesn't share a recovery that may have started before the commit it needs", async () => {
   const { locks, witnesses, record, log } = await start();
   const standby = new LogSequencer(locks, witnesses, key);
-  const [started, resumed] = [deferred<void>(), deferred<void>()];
+  const [started, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   vi.spyOn(standby, 'recover').mockImplementationOnce(() => {
     started.resolve();
     return resumed.promise;

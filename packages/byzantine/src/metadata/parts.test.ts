@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { listChanges, listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
 import { hashTrie, listLeaves, type Trie, type Update, update } from './trie.ts';
@@ -21,8 +21,8 @@ function copy(
   return { trie, messages };
 }
 
-test('parts copy any trie over any other, and the changes are exactly their difference', () => {
-  fc.assert(
+test('parts copy any trie over any other, and the changes are exactly their difference', async () => {
+  await fc.assert(
     fc.property(batch, batch, (first, second) => {
       const older = update(null, first);
       const newer = update(older, second);

@@ -5,7 +5,6 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
 import { filesLine } from '#support/metadata.ts';
 import { startLocalGroup } from '#support/witnesses.ts';
-import { deferred } from '../../../holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../holdfast/src/client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { applyPlan } from '../signer-store.ts';
@@ -160,7 +159,7 @@ test('a witness that has missed commits signs again, although commits are faster
   stop('d');
   for (let i = 0; i < 20; i++) await record(orders, `${i}`);
   let hasSigned = false;
-  let commit = deferred<void>();
+  let commit = Promise.withResolvers<void>();
   group.network = async (sent) => {
     if (sent.to === 'd' && sent.path === '/put-leaves') await commit.promise;
     const answer = await group.deliver(sent);
@@ -170,7 +169,7 @@ test('a witness that has missed commits signs again, although commits are faster
   for (let i = 0; i < 12 && !hasSigned; i++) {
     await record(orders, `new-${i}`);
     commit.resolve();
-    commit = deferred<void>();
+    commit = Promise.withResolvers<void>();
   }
   expect(hasSigned).toBe(true);
 });

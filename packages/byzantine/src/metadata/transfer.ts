@@ -47,7 +47,7 @@ export class LeafSupplier {
    * apply.
    */
   async #supply(witness: KnownWitness): Promise<void> {
-    for (let state: State | undefined; state?.head.root !== this.#readState().head.root; ) {
+    for (let state: State | undefined; state?.head.root !== this.#readState().head.root;) {
       state = this.#readState();
       await this.#send(witness, state);
     }
@@ -56,7 +56,7 @@ export class LeafSupplier {
   async #send(witness: KnownWitness, { head, trie }: State): Promise<void> {
     // Each message fills the first gap. So a witness that names it again has restarted, or lies.
     const filled = new Set<unknown>();
-    for (let gaps: unknown[] = []; ; ) {
+    for (let gaps: unknown[] = []; ;) {
       const parts = writeParts(trie, gaps);
       const answer = await post(this.#link, witness, ['put-leaves', { head: head.text, parts }]);
       gaps = Array.isArray(answer?.gaps) ? answer.gaps : [];
@@ -81,7 +81,7 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
   const fetchFrom = async (witness: KnownWitness): Promise<Trie> => {
     const receiver = new PartReceiver();
     let trie = receiver.fill(root, [known]);
-    for (let gaps = listGaps(trie); gaps.length > 0; ) {
+    for (let gaps = listGaps(trie); gaps.length > 0;) {
       const answer = await post({ ...link, signal }, witness, ['get-leaves', { root, gaps }]);
       trie = receiver.fill(root, [known], readParts(answer?.parts));
       const [asked] = gaps;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   hashTrie,
@@ -15,8 +15,8 @@ const INVALID = expect.objectContaining({ code: 'invalid-proof' });
 const change = fc.tuple(fc.nat(24).map(String), fc.option(fc.string(), { freq: 2 }));
 const batch = fc.uniqueArray(change, { selector: ([key]) => key });
 
-test('a trie and its proofs behave like a Map, and its root depends only on its content', () => {
-  fc.assert(
+test('a trie and its proofs behave like a Map, and its root depends only on its content', async () => {
+  await fc.assert(
     fc.property(fc.array(batch, { minLength: 5 }), (batches) => {
       const model = new Map<string, string>();
       let trie: Trie = null;

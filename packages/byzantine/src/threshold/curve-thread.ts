@@ -5,7 +5,7 @@
 import { createRequire } from 'node:module';
 import { Worker } from 'node:worker_threads';
 import { HoldfastError } from 'holdfast';
-import { type Bytes, type Deferred, deferred } from 'holdfast/internal';
+import type { Bytes } from 'holdfast/internal';
 
 /** How many operations can wait for the thread before new ones are rejected. */
 const WAITING_MAX = 1_000;
@@ -87,7 +87,7 @@ parentPort.on('message', ({ name, input }) => {
 
 let thread: Worker | undefined;
 /** In the order in which the thread answers. */
-let waiting: Deferred<unknown>[] = [];
+let waiting: PromiseWithResolvers<unknown>[] = [];
 
 /** Resolves with `undefined` if a key, a secret or a signature is damaged. Errors: `resource-exhausted`. */
 export async function calculate<Name extends keyof Calculations>(
@@ -100,7 +100,7 @@ export async function calculate<Name extends keyof Calculations>(
       'Too many signatures are waiting to be processed. Try again later.',
     );
   }
-  const result = deferred<unknown>();
+  const result = Promise.withResolvers<unknown>();
   thread ??= startThread();
   waiting.push(result);
   // The process must not end before the answer.

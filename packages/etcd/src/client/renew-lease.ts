@@ -2,7 +2,6 @@
 
 import { type Clock, HoldfastError } from 'holdfast';
 import { withOutcome } from 'holdfast/backend';
-import { deferred } from 'holdfast/internal';
 import type { LeaseId } from '../kv/transaction.ts';
 import type { Channel } from './channel.ts';
 import { LEASE_KEEP_ALIVE, type LeaseResponse } from './grpc/messages.ts';
@@ -18,7 +17,7 @@ export async function renewLease(
   id: LeaseId,
   { clock, timeoutMs }: RenewalOptions,
 ): Promise<LeaseResponse> {
-  const response = deferred<LeaseResponse>();
+  const response = Promise.withResolvers<LeaseResponse>();
   response.promise.catch(() => {});
   const { stream, connection } = await channel.stream(LEASE_KEEP_ALIVE, {
     onMessage: response.resolve,

@@ -2,7 +2,7 @@
  * Sends the same random requests to the fake and to real etcd, and compares the responses. That
  * keeps the fake honest, and it checks that the client encodes and decodes every field correctly.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { utf8 } from 'holdfast/internal';
 import { expect, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -109,7 +109,7 @@ test.skipIf(!installed('etcd'))(`the fake responds the way etcd does (seed ${see
   };
 
   let succeeded = 0;
-  for (const run of fc.sample(step, { seed, numRuns: REQUESTS })) {
+  for (const run of await fc.sample(step, { seed, numRuns: REQUESTS })) {
     if (await compareOutcomes(run)) succeeded++;
   }
   expect(succeeded).toBeGreaterThan(REQUESTS / 2);

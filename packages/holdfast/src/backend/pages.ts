@@ -11,7 +11,7 @@ export async function* readPages<T extends Queue | StoredRecord>(
   prefix: string,
   limit = 1_000,
 ): AsyncGenerator<readonly T[]> {
-  for (let after: string | undefined; ; ) {
+  for (let after: string | undefined; ;) {
     const { items, hasMore } = await read({ prefix, after, limit });
     const last: Queue | StoredRecord | undefined = items.at(-1);
     if (!last) return;

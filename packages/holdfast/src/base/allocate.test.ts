@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { allocate, copyBytes } from './allocate.ts';
 
-test('pieces of every size are zero, of the right length, and never overlap', () => {
-  fc.assert(
+test('pieces of every size are zero, of the right length, and never overlap', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 1_500 }), { maxLength: 60 }), (lengths) => {
       const pieces = lengths.map((length) => allocate(length));
       for (const [i, piece] of pieces.entries()) {
@@ -18,8 +18,8 @@ test('pieces of every size are zero, of the right length, and never overlap', ()
   );
 });
 
-test('a copy is the part asked for and shares nothing with its source', () => {
-  fc.assert(
+test('a copy is the part asked for and shares nothing with its source', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 1_200 }), fc.nat(), fc.nat(), (source, a, b) => {
       const [start, end] = [a % (source.length + 1), b % (source.length + 1)].sort((x, y) => x - y);
       const expected = Uint8Array.from(source).slice(start, end);

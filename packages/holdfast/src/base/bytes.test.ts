@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   type Bytes,
@@ -16,8 +16,8 @@ import { crc32c } from './checksum.ts';
 const bytes = (): fc.Arbitrary<Bytes> => fc.uint8Array({ maxLength: 12 });
 
 describe('byte strings', () => {
-  test('are ordered as node orders buffers', () => {
-    fc.assert(
+  test('are ordered as node orders buffers', async () => {
+    await fc.assert(
       fc.property(bytes(), bytes(), (a, b) => {
         expect(Math.sign(compareBytes(a, b))).toBe(Buffer.compare(a, b));
         expect(equalBytes(a, b)).toBe(Buffer.compare(a, b) === 0);
@@ -25,8 +25,8 @@ describe('byte strings', () => {
     );
   });
 
-  test('are ordered in the same way behind a long common beginning', () => {
-    fc.assert(
+  test('are ordered in the same way behind a long common beginning', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 55, max: 70 }), bytes(), bytes(), (length, a, b) => {
         const [x, y] = [a, b].map((end) => concatBytes(new Uint8Array(length), end));
         expect(Math.sign(compareBytes(x!, y!))).toBe(Math.sign(compareBytes(a, b)));
@@ -41,9 +41,9 @@ describe('byte strings', () => {
 });
 
 describe('numbers of fixed width', () => {
-  test('come back as they went in', () => {
+  test('come back as they went in', async () => {
     const target = new Uint8Array(16);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.integer({ min: 0, max: 2 ** 48 - 1 }),
         fc.integer({ min: 0, max: 2 ** 32 - 1 }),
@@ -57,9 +57,9 @@ describe('numbers of fixed width', () => {
     );
   });
 
-  test('sort as bytes the way they sort as numbers', () => {
+  test('sort as bytes the way they sort as numbers', async () => {
     const number = fc.integer({ min: 0, max: 2 ** 48 - 1 });
-    fc.assert(
+    await fc.assert(
       fc.property(number, number, (a, b) => {
         const [x, y] = [new Uint8Array(6), new Uint8Array(6)];
         putUint48(x, 0, a);
@@ -78,8 +78,8 @@ describe('CRC-32C', () => {
     expect(crc32c(Uint8Array.from({ length: 32 }, (_, i) => i))).toBe(0x46dd794e);
   });
 
-  test('runs on over pieces, and sees every single flipped bit', () => {
-    fc.assert(
+  test('runs on over pieces, and sees every single flipped bit', async () => {
+    await fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (a, b, at) => {
         const whole = concatBytes(a, b);
         expect(crc32c(b, crc32c(a))).toBe(crc32c(whole));

@@ -14,7 +14,7 @@ export async function readBody(
   const parts: Bytes[] = [];
   const reader = body?.getReader();
   try {
-    for (let length = 0; length <= bytesMax; ) {
+    for (let length = 0; length <= bytesMax;) {
       const part = reader && (await abortable(reader.read(), signal)).value;
       if (!part) return joined(parts, length);
       parts.push(part);

@@ -1,14 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { type Deferred, deferred } from './deferred.ts';
 import { SharedReads } from './shared-reads.ts';
 
 function start() {
   const shared = new SharedReads<string>();
-  const reads: Deferred<string>[] = [];
+  const reads: PromiseWithResolvers<string>[] = [];
   const get = (key = 'k'): Promise<string> =>
     shared.get(key, () => {
-      reads.push(deferred());
+      reads.push(Promise.withResolvers());
       return reads.at(-1)!.promise;
     });
   return { reads, get };

@@ -1,6 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { deferred } from '../base/deferred.ts';
 import { openMemoryBackend } from '../testing/index.ts';
 import { connect, type LockClient } from './client.ts';
 
@@ -9,7 +8,7 @@ const nothing = (): void => {};
 /** The backend holds back each batch with a release, until `deliver` is called. */
 async function setUp(releaseInBackground = true) {
   const backend = openMemoryBackend();
-  const delivery = deferred<void>();
+  const delivery = Promise.withResolvers<void>();
   const batches: string[] = [];
   const apply = backend.apply.bind(backend);
   backend.apply = async (batch, signal) => {
@@ -84,7 +83,7 @@ test('of two sessions that release one name, the second awaits its answer', asyn
 test('release() and a run that had to wait still await the answer', async () => {
   const { locks, other } = await setUp();
   await other.acquire('a');
-  const worked = deferred<void>();
+  const worked = Promise.withResolvers<void>();
   const running = locks.withLock('a', () => worked.resolve(), { onWait: () => other.close() });
   await worked.promise;
   expect(await hasSettled(running)).toBe(false);

@@ -4,7 +4,6 @@
  * and lock requests on other sessions, could overtake the release, so they wait for it here.
  */
 import { onAbort } from '../base/abort.ts';
-import { deferred } from '../base/deferred.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
 import type { OwnLockRequest, Session } from './session/session.ts';
 
@@ -33,7 +32,7 @@ export class BackgroundReleases {
    * release is delivered before a normal exit.
    */
   add({ names, session }: OwnLockRequest, response: Promise<void>): Promise<void> {
-    const { promise: ended, resolve } = deferred<void>();
+    const { promise: ended, resolve } = Promise.withResolvers<void>();
     const release = { session, ended };
     for (const name of names) this.#byName.set(name, release);
     refProcess();

@@ -3,7 +3,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { setUp } from '#support/clients.ts';
 import { makeOverdue, YEARLY } from '#support/schedules.ts';
-import { deferred } from '../base/deferred.ts';
 import { delay, onMethod } from '../testing/verdicts.ts';
 import { connect, type LockClient } from './client.ts';
 
@@ -25,7 +24,7 @@ const STARTS: Record<string, Start> = {
 /** Closes the client during the work. Returns whether the work could still take another lock. */
 async function closeDuring(start: Start, drain: string | undefined): Promise<boolean> {
   const locks = await connect('memory:', QUIET);
-  const begun = deferred<void>();
+  const begun = Promise.withResolvers<void>();
   let isDone = false;
   const started = start(locks, async () => {
     begun.resolve();
@@ -88,7 +87,7 @@ test.each(['run', 'lead'] as const)(
 
 test('a drain ends a leader that works within another grant', async () => {
   const locks = await connect('memory:');
-  const begun = deferred<void>();
+  const begun = Promise.withResolvers<void>();
   const running = locks.withLock('a', (within) =>
     locks
       .election('e')

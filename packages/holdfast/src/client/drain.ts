@@ -1,18 +1,17 @@
 /**
  * Counts a client's running tasks, so that `close` can wait for them during a graceful shutdown.
  */
-import { type Deferred, deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 export class Drain {
   /** The client resolves this when the `close` or `drain` call that started the drain finishes. */
-  readonly ended: Deferred<void> = deferred();
+  readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
   /**
    * The client runs these when it closes, and briefly waits for them before releasing its locks.
    */
   readonly handovers = new Set<() => unknown>();
   readonly #begun = new AbortController();
-  readonly #idle = deferred<void>();
+  readonly #idle = Promise.withResolvers<void>();
   #working = 0;
 
   /**

@@ -2,7 +2,6 @@
  * Tracks statements that are waiting for a response, so that we can fail them ourselves. Some
  * clients would wait forever on an unresponsive connection.
  */
-import { deferred } from '../base/deferred.ts';
 
 export class RunningStatements {
   readonly #rejects = new Set<(error: unknown) => void>();
@@ -13,7 +12,7 @@ export class RunningStatements {
 
   /** Settles like the statement, unless `fail` comes first. */
   add<T>(statement: PromiseLike<T>): Promise<T> {
-    const { promise, resolve, reject } = deferred<T>();
+    const { promise, resolve, reject } = Promise.withResolvers<T>();
     this.#rejects.add(reject);
     statement.then(resolve, reject);
     return promise.finally(() => this.#rejects.delete(reject));

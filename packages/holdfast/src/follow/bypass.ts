@@ -1,5 +1,4 @@
 /** Detects writes that a guarded transaction's callback makes without going through its `tx`. */
-import { deferred } from '../base/deferred.ts';
 import type { Log } from '../client/log.ts';
 import type { Transaction } from '../database/transaction.ts';
 import { invalidArgument } from '../model/errors.ts';
@@ -75,7 +74,7 @@ export function runWithTraces(call: () => unknown): unknown {
   const scope = currentScope();
   if (!needsTraces(scope)) return call();
   const atStart = captureTrace();
-  const traces = deferred<Error[]>();
+  const traces = Promise.withResolvers<Error[]>();
   const result = runInScope({ ...scope!, traces: traces.promise }, call);
   // Drizzle and Prisma only start a query when it's awaited, so the caller only appears in the
   // response's async stack trace.

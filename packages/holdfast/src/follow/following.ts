@@ -5,7 +5,6 @@
 
 import { abortable } from '../base/abort.ts';
 import { abortAfter } from '../base/clock.ts';
-import { deferred } from '../base/deferred.ts';
 import type { Database } from '../database/database.ts';
 import type { Connection } from '../database/dialect.ts';
 import type { CanFollow, Following } from '../database/follow-hook.ts';
@@ -139,7 +138,7 @@ export class PostgresFollowing implements Following {
     const sql = `coalesce(${calls})`;
     const createCheck = (): Check => {
       if (!follower.mayWrite()) return { sql: READ_ONLY };
-      const responded = deferred<void>();
+      const responded = Promise.withResolvers<void>();
       follower.noteCheck(responded.promise);
       return {
         sql,

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { RULE_CASES } from '#support/rule-cases.ts';
 import { TOKEN_MAX } from '../model/token.ts';
@@ -29,8 +29,8 @@ function replay(list: readonly { readonly token: number; readonly rule: TokenRul
 }
 
 describe('the rule of every guard', () => {
-  it('never lets the mark fall', () => {
-    fc.assert(
+  it('never lets the mark fall', async () => {
+    await fc.assert(
       fc.property(attempts, (list) => {
         const { marks } = replay(list);
         for (let i = 1; i < marks.length; i++) expect(marks[i]! >= marks[i - 1]!).toBe(true);
@@ -38,8 +38,8 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('never admits a token after a greater one', () => {
-    fc.assert(
+  it('never admits a token after a greater one', async () => {
+    await fc.assert(
       fc.property(attempts, (list) => {
         const { admitted } = replay(list);
         for (let i = 1; i < admitted.length; i++) {
@@ -49,23 +49,27 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('ends at the highest token, in whatever order the tokens come', () => {
-    fc.assert(
-      fc.property(attempts, fc.infiniteStream(fc.nat()), (list, keys) => {
-        let greatest = 0;
-        for (const each of list) if (each.token > greatest) greatest = each.token;
-        const shuffled = list
-          .map((each) => ({ each, key: keys.next().value }))
-          .sort((a, b) => a.key - b.key)
-          .map(({ each }) => each);
-        expect(replay(list).mark).toBe(greatest);
-        expect(replay(shuffled).mark).toBe(greatest);
-      }),
+  it('ends at the highest token, in whatever order the tokens come', async () => {
+    await fc.assert(
+      fc.property(
+        attempts,
+        fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
+        (list, keys) => {
+          let greatest = 0;
+          for (const each of list) if (each.token > greatest) greatest = each.token;
+          const shuffled = list
+            .map((each) => ({ each, key: keys.next().value! }))
+            .sort((a, b) => a.key - b.key)
+            .map(({ each }) => each);
+          expect(replay(list).mark).toBe(greatest);
+          expect(replay(shuffled).mark).toBe(greatest);
+        },
+      ),
     );
   });
 
-  it('keeps the highest token as the mark, whatever the order of late messages', () => {
-    fc.assert(
+  it('keeps the highest token as the mark, whatever the order of late messages', async () => {
+    await fc.assert(
       fc.property(fc.array(token), (tokens) => {
         let greatest = 0;
         let mark = NO_MARK;
@@ -80,8 +84,8 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('admits a single-use token at most once', () => {
-    fc.assert(
+  it('admits a single-use token at most once', async () => {
+    await fc.assert(
       fc.property(fc.array(token), (tokens) => {
         const { admitted } = replay(
           tokens.map((each) => ({ token: each, rule: 'single-use' as const })),
@@ -91,8 +95,8 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('changes nothing when it refuses', () => {
-    fc.assert(
+  it('changes nothing when it refuses', async () => {
+    await fc.assert(
       fc.property(token, token, rule, (mark, presented, by) => {
         const verdict = admit(mark, presented, by);
         if (!verdict.admitted) expect(verdict.mark).toBe(mark);
@@ -122,8 +126,8 @@ describe('the rule of every guard', () => {
 describe('the rule with readers', () => {
   const shared = fc.array(fc.record({ token, reads: fc.boolean(), rule }), { maxLength: 40 });
 
-  it('admits a reader if and only if no newer writer has acted', () => {
-    fc.assert(
+  it('admits a reader if and only if no newer writer has acted', async () => {
+    await fc.assert(
       fc.property(shared, (list) => {
         let mark: Mark = { token: NO_MARK };
         let newestWriter = 0;

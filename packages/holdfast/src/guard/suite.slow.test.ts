@@ -35,7 +35,6 @@ import { type Mongo, startMongo } from '#support/servers/mongodb.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
-import { buildBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { storeSuite, withScene } from '#support/stores/cases.ts';
 import {
   createMongoFixture,
@@ -51,7 +50,6 @@ import type { SuiteCase } from '../testing/suite-case.ts';
 const hasPostgres = installed(...postgresCommands);
 const hasRedis = installed('redis-server');
 const hasMongo = installed('mongod');
-const hasCompiler = installed('g++', 'make');
 let postgres: Postgres;
 let redis: Redis;
 let mongo: Mongo;
@@ -61,8 +59,7 @@ beforeAll(async () => {
   if (hasPostgres) postgres = await startPostgres();
   if (hasRedis) redis = await startRedis();
   if (hasMongo) mongo = await startMongo();
-  if (hasCompiler) await buildBetterSqlite();
-}, 600_000);
+});
 afterAll(() => Promise.all([postgres?.stop(), redis?.stop(), mongo?.stop()]));
 
 const hasMysql = installed('mariadbd');
@@ -95,7 +92,7 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['database/postgres/holdfast.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
-  ['database/sqlite/holdfast.ts', sqliteSuite('better-sqlite3'), hasCompiler],
+  ['database/sqlite/holdfast.ts', sqliteSuite('better-sqlite3'), true],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
   ['../../byzantine/src/metadata/guard.ts', guardSuite(metadataSubject)],
 ];

@@ -202,7 +202,7 @@ export function storeJobsWithin(
         : await send(statement);
     return runSteps(steps, sendAnywhere).then(() => duplicates);
   }
-  for (let step = steps.next(); !step.done; ) step = steps.next(send(step.value));
+  for (let step = steps.next(); !step.done;) step = steps.next(send(step.value));
   return duplicates;
 }
 
@@ -215,7 +215,7 @@ async function runSteps(
   steps: Steps<void>,
   send: (statement: Statement) => unknown,
 ): Promise<void> {
-  for (let step = steps.next(); !step.done; ) step = steps.next(await send(step.value));
+  for (let step = steps.next(); !step.done;) step = steps.next(await send(step.value));
 }
 
 function* insertJobs(insertion: Insertion, rows: readonly NewJob[]): Steps<void> {

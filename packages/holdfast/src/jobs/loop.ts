@@ -2,7 +2,6 @@
  * Runs a step repeatedly in the background, one round at a time. Its timer doesn't keep the process
  * alive.
  */
-import { type Deferred, deferred } from '../base/deferred.ts';
 import { errorMessage } from '../model/errors.ts';
 import { isTemporary } from './limits.ts';
 import type { Tables } from './store/tables.ts';
@@ -23,7 +22,7 @@ export class Loop {
   #round: Promise<void> | undefined;
   /** Set if the last round failed. */
   #failure: { readonly error: unknown } | undefined;
-  #nextRound: Deferred<void> | undefined;
+  #nextRound: PromiseWithResolvers<void> | undefined;
   #cancelTimer = (): void => {};
 
   /** `what` completes the log message "couldn't …". Failed rounds are retried. */
@@ -47,7 +46,7 @@ export class Loop {
 
   /** Starts a new round and resolves when it finishes, even if it fails. */
   runOnce(): Promise<void> {
-    this.#nextRound ??= deferred();
+    this.#nextRound ??= Promise.withResolvers();
     const { promise } = this.#nextRound;
     this.#dueAtMs = -Infinity;
     if (!this.#round) this.#plan();

@@ -39,7 +39,7 @@ export class Sweeper {
       const { draining, sweeps } = this.#shutdown;
       // With a fixed cutoff, the sweep finishes even if rows keep expiring.
       const cutoffMs = this.#tables.realNow() - GRACE_MS;
-      for (let hasMore = true; hasMore && !draining.aborted; ) {
+      for (let hasMore = true; hasMore && !draining.aborted;) {
         hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch(cutoffMs)));
         if (hasMore && host.isServerless) {
           // A serverless call has to wait for its sweep, so leave the next batch to the next call.

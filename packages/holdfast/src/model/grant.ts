@@ -6,12 +6,7 @@ import { HoldfastError } from './errors.ts';
 import { parseToken, type Token } from './token.ts';
 
 export type GrantKind =
-  | 'lock'
-  | 'read-write-lock'
-  | 'semaphore'
-  | 'multi-lock'
-  | 'election'
-  | 'group';
+  'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election' | 'group';
 
 /** The JSON form of a grant, for logs and for guards in other processes. */
 export interface GrantRecord {

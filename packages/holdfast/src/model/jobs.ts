@@ -41,14 +41,7 @@ export interface JobId {
  * - `skipped`: The job was coalesced into another one, or it's a scheduled run that was skipped.
  */
 export type JobState =
-  | 'failed'
-  | 'in-doubt'
-  | 'running'
-  | 'waiting'
-  | 'delayed'
-  | 'cancelled'
-  | 'completed'
-  | 'skipped';
+  'failed' | 'in-doubt' | 'running' | 'waiting' | 'delayed' | 'cancelled' | 'completed' | 'skipped';
 export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
 
 export interface JobReport extends JobId {
@@ -344,11 +337,7 @@ export interface EffectDetails extends EffectReport {
  * - `acknowledge`: Confirm that you've dealt with the effect's late responses.
  */
 export type EffectResolution =
-  | { readonly response: unknown }
-  | 'call-again'
-  | 'abandon'
-  | 'reopen'
-  | 'acknowledge';
+  { readonly response: unknown } | 'call-again' | 'abandon' | 'reopen' | 'acknowledge';
 
 export interface Effects {
   /** Lists the effects that are unfinished, abandoned, or have a late response, oldest first. */

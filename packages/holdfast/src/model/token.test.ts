@@ -1,10 +1,10 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parseToken, TOKEN_MAX } from './token.ts';
 
 describe('a token', () => {
-  test('is read from a number, from its digits, and from the bigint of a database driver', () => {
-    fc.assert(
+  test('is read from a number, from its digits, and from the bigint of a database driver', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: TOKEN_MAX }), (token) => {
         for (const form of [token, String(token), BigInt(token)])
           expect(parseToken(form)).toBe(token);

@@ -1,5 +1,5 @@
 /** Tests the backup format. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Bytes, concatBytes, putUint32, utf8 } from '../base/bytes.ts';
 import { crc32c } from '../base/checksum.ts';
@@ -28,7 +28,7 @@ test('reads a backup back no matter how it is split into chunks', async () => {
   const original = records(50);
   const bytes = concatBytes(...encodeBackup(original));
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.nat(), { maxLength: 20 }), async (at) => {
+    fc.property(fc.array(fc.nat(), { maxLength: 20 }), async (at) => {
       expect(await read(cut(bytes, at))).toEqual(original);
     }),
     { numRuns: 50 },

@@ -63,7 +63,7 @@ export function* encodeBackup(entries: Iterable<BackupEntry>): Generator<Bytes> 
 
 /** Yields every entry in key order. The table must not change during iteration. */
 export function* readEntries(table: TableReader): Generator<BackupEntry> {
-  for (let from = EMPTY; ; ) {
+  for (let from = EMPTY; ;) {
     const page: BackupEntry[] = [];
     let bytes = 0;
     table.scan(from, undefined, (key, value) => {
@@ -152,7 +152,7 @@ class Parser {
   #gather(chunk: Bytes): void {
     const pieces = this.#pieces;
     let last = chunk;
-    for (let before = pieces.at(-1); before && before.length <= last.length; ) {
+    for (let before = pieces.at(-1); before && before.length <= last.length;) {
       pieces.pop();
       last = concatBytes(before, last);
       before = pieces.at(-1);

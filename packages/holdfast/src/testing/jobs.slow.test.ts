@@ -2,7 +2,6 @@
 import { join } from 'node:path';
 import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
-import { installed } from '#support/servers/daemon.ts';
 import { loadSqlite } from '#support/stores/sqlite.ts';
 import { createHoldfast } from '../database/sqlite/index.ts';
 import type { HoldfastOptions, Job } from '../index.ts';
@@ -14,11 +13,11 @@ function fail(): never {
   throw new Error('declined');
 }
 
-describe.skipIf(!installed('g++', 'make'))('testing jobs (needs g++ and make)', () => {
+describe('testing jobs', () => {
   let connect: Awaited<ReturnType<typeof loadSqlite>>;
   beforeAll(async () => {
     connect = await loadSqlite('better-sqlite3');
-  }, 600_000);
+  });
 
   async function open(options: HoldfastOptions = { locks: 'memory:' }, path = ':memory:') {
     const holdfast = await createHoldfast(() => connect(path), { log() {}, ...options });

@@ -1,5 +1,4 @@
 /** Runs job handlers in a test, without waiting for delays or backoff. See docs/guides/testing.md. */
-import { deferred } from '../base/deferred.ts';
 import { randomId } from '../base/node/system.ts';
 import type { AsJson, Job, JobCalls, JobOptions, RunDueJobsResult } from '../jobs/calls.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
@@ -42,7 +41,7 @@ export async function runAttempt<Tx, Payload, Result, Checkpoint = undefined>(
     throw invalidArgument('Expected runAttempt(holdfast, (payload, job) => …, { payload }).');
   checkOptions<object>(options, { payload: true, id: 'string', checkpoint: true, timeout: true });
   const { payload, id, checkpoint: initialCheckpoint, timeout } = options;
-  const thrown = deferred<never>();
+  const thrown = Promise.withResolvers<never>();
   const watchHandler = async (given: Payload, job: Job<Tx, Checkpoint>) => {
     try {
       const result = await handler(given, job);

@@ -7,7 +7,6 @@
  * present, and all late timers fire.
  */
 import type { Clock } from '../base/clock.ts';
-import { type Deferred, deferred } from '../base/deferred.ts';
 
 interface Timer {
   readonly atMs: number;
@@ -39,7 +38,7 @@ export class PausableClock implements Clock {
   /** The latest returned time. Rounding must never make the clock go backwards. */
   #latestMs = Number.NEGATIVE_INFINITY;
   #pausedAtMs: number | undefined;
-  #running: Deferred<void> | undefined;
+  #running: PromiseWithResolvers<void> | undefined;
 
   constructor(base: Clock);
   /** @internal */
@@ -89,7 +88,7 @@ export class PausableClock implements Clock {
   /** Simulates a frozen process by stopping the clock and its timers. It's safe to call twice. */
   pause(): void {
     this.#pausedAtMs ??= this.now();
-    this.#running ??= deferred();
+    this.#running ??= Promise.withResolvers();
   }
 
   /** Resumes the clock. Its time jumps to the present, and late timers fire in order. */

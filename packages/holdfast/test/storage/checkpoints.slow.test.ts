@@ -7,7 +7,6 @@ import { temporaryDirectory } from '#support/directory.ts';
 import { owning } from '#support/owning.ts';
 import { STORED_TOKENS } from '../../src/backend/directory/tokens.ts';
 import { utf8 } from '../../src/base/bytes.ts';
-import { deferred } from '../../src/base/deferred.ts';
 import { Checkpoints } from '../../src/storage/file/checkpoint/checkpoints.ts';
 import { loadCheckpoint } from '../../src/storage/file/checkpoint/format.ts';
 import { checkpointsIn } from '../../src/storage/file/files.ts';
@@ -40,7 +39,7 @@ async function openFiles(options: { quotaBytes: number; checkpointEveryBytes: nu
 
 /** Makes the next checkpoint hang until the test ends. Call this after opening the store. */
 function stallCheckpoint() {
-  const ended = deferred<void>();
+  const ended = Promise.withResolvers<void>();
   onTestFinished(() => ended.reject(new Error('EIO')));
   return vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);
 }

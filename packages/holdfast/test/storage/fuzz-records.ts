@@ -80,7 +80,7 @@ export function journalReader(
 async function readJournalCarelessly(files: readonly Bytes[]): Promise<string> {
   const batches: Bytes[] = [];
   for (const file of files) {
-    for (let at = 0; at + BATCH_HEAD <= file.length && getUint32(file, at) !== 0; ) {
+    for (let at = 0; at + BATCH_HEAD <= file.length && getUint32(file, at) !== 0;) {
       const length = getUint32(file, at + 8);
       batches.push(file.subarray(at + BATCH_HEAD, at + BATCH_HEAD + length));
       at += roundToSectors(BATCH_HEAD + length);
@@ -142,7 +142,7 @@ async function readChangesCarelessly([changes]: readonly Bytes[]): Promise<strin
   const table = new OrderedTable();
   const { buffer } = changes!.slice();
   const view = new DataView(buffer);
-  for (let at = 0; at < buffer.byteLength; ) {
+  for (let at = 0; at < buffer.byteLength;) {
     const key = new Uint8Array(buffer, at + 8, view.getUint32(at) % 2 ** 24);
     const value = new Uint8Array(buffer, at + 8 + key.length, view.getUint32(at + 4));
     table.put(key, value);

@@ -23,7 +23,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
 import { owning } from '#support/owning.ts';
-import { deferred } from '../../src/base/deferred.ts';
 import * as sockets from '../../src/base/node/local-socket.ts';
 import { Checkpoints } from '../../src/storage/file/checkpoint/checkpoints.ts';
 import { damagedFile, missingFile } from '../../src/storage/file/errors.ts';
@@ -112,7 +111,7 @@ describe('a new owner', () => {
   test('responds before the disk space for its checkpoints is reserved', async () => {
     await (await open(directory)).write('k0');
     await vi.waitFor(() => expect(existsSync(join(directory, SPARE_JOURNAL))).toBe(true));
-    const filling = deferred<void>();
+    const filling = Promise.withResolvers<void>();
     const { writeZeros } = await vi.importActual<typeof segment>(
       '../../src/storage/file/journal/segment.ts',
     );
@@ -259,7 +258,7 @@ describe('an owner whose directory was replaced', () => {
       const former = await open(path, { checkpointEveryBytes: 2 ** 20 });
       const names = ['journal-0-1', 'journal-1-1'];
       const { removeBefore } = Journal.prototype;
-      const removed = deferred<void>();
+      const removed = Promise.withResolvers<void>();
       // The process is paused after its checkpoint, and the directory is replaced.
       const spy = vi.spyOn(Journal.prototype, 'removeBefore');
       spy.mockImplementationOnce(async function (this: Journal, first) {

@@ -16,8 +16,7 @@ export const LINE: Tree = (id) => id - 1;
 export const BINARY: Tree = (id) => Math.floor((id - 1) / 2);
 
 export type RaymondMessage =
-  | { readonly type: 'REQUEST' }
-  | { readonly type: 'PRIVILEGE'; readonly entries: number };
+  { readonly type: 'REQUEST' } | { readonly type: 'PRIVILEGE'; readonly entries: number };
 
 export interface RaymondState {
   readonly id: number;

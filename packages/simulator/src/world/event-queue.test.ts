@@ -1,11 +1,11 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { EventQueue } from './event-queue.ts';
 
 const STEPS = fc.array(fc.option(fc.nat(20)), { maxLength: 300 });
 
-test('returns events in time order, and breaks ties by insertion order', () => {
-  fc.assert(
+test('returns events in time order, and breaks ties by insertion order', async () => {
+  await fc.assert(
     fc.property(STEPS, (steps) => {
       const queue = new EventQueue<number>();
       const model: { readonly atMs: number; readonly event: number }[] = [];

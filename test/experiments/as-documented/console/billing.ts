@@ -6,7 +6,6 @@ import { spawn } from 'node:child_process';
 import { createServer } from 'node:http';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { listenAt } from '../../../../packages/holdfast/src/cli/address.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
@@ -27,7 +26,7 @@ export async function startBilling({ cleanup }: Context, url: string) {
   cleanup(() => holdfast.close());
   const payments: string[] = [];
   const withoutAddress = new Set(CUSTOMERS.slice(0, 5));
-  const lastPayment = deferred<string>();
+  const lastPayment = Promise.withResolvers<string>();
   const server = createServer(({ url = '' }, response) => {
     const [, kind, customer = ''] = url.split('/');
     if (kind === 'customers') response.end(JSON.stringify(CUSTOMERS));

@@ -2,18 +2,14 @@
  * The old bot instance resumes while the new one is handling a message. The control also records
  * which messages it has finished.
  */
-import { buildBetterSqlite, provideBetterSqlite } from '#support/stores/better-sqlite3.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'bot-deployment',
   about: "a bot that's redeployed while handling a message replies only once",
-  needs: { 'g++': 'g++', make: 'make' },
   expected: { 'answers to "hello"': 1 },
   controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
-  prepare: buildBetterSqlite,
   async drive(app) {
-    Object.assign(app.env, await provideBetterSqlite(app.path('addons')));
     const old = app.start('old', 'bot.ts', { pauseAt: { line: 'holdfast.effect' } });
     await old.paused();
     const next = app.start('new', 'bot.ts');

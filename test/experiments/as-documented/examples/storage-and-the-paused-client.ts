@@ -15,7 +15,7 @@ export const story = defineStory({
     // A new directory counts from the time since 2020, so this one is opened with the date set back.
     const clock = { ...systemClock, wall: () => Date.UTC(2020, 0, 1) };
     await using locks = await connect(app.path('locks'), { backend: { clock } });
-    for (let last = 0; last < 32; ) last = await locks.withLock('list', ({ token }) => token);
+    for (let last = 0; last < 32;) last = await locks.withLock('list', ({ token }) => token);
     const outputs = await app.overtake(
       { request: 'PUT /list' },
       ['client-1', 'client.ts milk'],

@@ -12,7 +12,7 @@ import type { Counter, Program } from './deployment.ts';
 
 /** The last commit of 1.0.0-rc.4. */
 const RC4 = 'd82cb241dc45628d44c16ffa6ca81bd5ddacc179';
-const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client', 'tsx'];
+const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client'];
 
 /** The two functions that the jobs guide leaves to the reader. */
 const JOB_PREAMBLE = `
@@ -73,7 +73,7 @@ function readTutorialWorker(): Program {
     note: "leaves out the 10-second timer, as the program's comment says to do in a service",
     faulted: 'postgres',
     files: { ...files, 'worker.ts': replaceOnce(files['worker.ts']!, timer, '') },
-    args: withTsx('worker.ts'),
+    args: ['worker.ts'],
     tables: 'create table bills (due timestamp not null)',
     counters: { bills: countRows('bills') },
   };
@@ -84,7 +84,7 @@ function readLeader(): Program {
     name: 'guides/leader',
     faulted: undefined,
     files: readFiles('guides/leader', 'poller.ts'),
-    args: withTsx('poller.ts'),
+    args: ['poller.ts'],
     ordinaryOutput: /^\d+ leads$/,
     counters: {
       polls: ({ folder }) => {
@@ -101,7 +101,7 @@ function readRedisLeader(faulted: 'postgres' | 'redis'): Program {
     note: `the faults hit ${faulted}, while the other server stays up`,
     faulted,
     files: readFiles('guides/redis-and-postgres', 'poller.ts'),
-    args: withTsx('poller.ts'),
+    args: ['poller.ts'],
     ordinaryOutput: /^Leading with /,
     counters: { polls: countRows('polls') },
   };
@@ -120,7 +120,7 @@ function readSchedule(faulted: Program['faulted']): Program {
     note: `uses the page's 5-second interval and signal handler${variable ? `, and connects to ${variable}` : ''}`,
     faulted,
     files: { 'billing.ts': code },
-    args: withTsx('billing.ts'),
+    args: ['billing.ts'],
     ordinaryOutput,
     counters: {
       runs: ({ replicas }) =>
@@ -137,7 +137,7 @@ function readJob(): Program {
     note: 'adds the `download` and `insert` functions that the page leaves out, and enqueues one job',
     faulted: 'postgres',
     files: { 'import.ts': JOB_PREAMBLE + code + enqueue },
-    args: withTsx('import.ts'),
+    args: ['import.ts'],
     tables: 'create table pages (line text primary key)',
     counters: { pages: countRows('pages') },
   };
@@ -148,7 +148,7 @@ function readService(): Program {
     name: 'production/service',
     faulted: 'postgres',
     files: readFiles('production/service', 'service.ts'),
-    args: withTsx('service.ts'),
+    args: ['service.ts'],
     counters: {
       heartbeats: countRows("holdfast_guard.jobs where state = 'completed'"),
       scrapes: countHealthyScrapes(),
@@ -175,10 +175,6 @@ function countHealthyScrapes(): Counter {
     if (pages.every((page) => page.includes('holdfast_findings{kind="unread"} 0'))) count++;
     return count;
   };
-}
-
-function withTsx(file: string): string[] {
-  return ['--import', 'tsx', file];
 }
 
 function readFiles(name: string, ...files: readonly string[]): Record<string, string> {

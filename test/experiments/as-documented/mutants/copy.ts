@@ -57,8 +57,7 @@ export interface Progress {
 }
 
 export type Event =
-  | Progress
-  | { readonly type: 'reached'; readonly place: number; readonly id?: string };
+  Progress | { readonly type: 'reached'; readonly place: number; readonly id?: string };
 
 export interface Outcome {
   readonly hasPassed: boolean;

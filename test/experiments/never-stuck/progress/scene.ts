@@ -4,7 +4,6 @@ import { randomUUID } from 'node:crypto';
 import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
 import { eventually, within } from '#support/waiting.ts';
 import type { BackendTarget } from '../../../../packages/holdfast/src/backend/open.ts';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import type { RunningBackend } from '../../support/backends.ts';
@@ -66,7 +65,7 @@ export class Scene implements AsyncDisposable {
 
   /** Takes the lock with `run` on a new client. The result ends the work, and resolves when `run` has. */
   async hold(): Promise<() => Promise<void>> {
-    const [begun, ended] = [deferred<void>(), deferred<void>()];
+    const [begun, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const running = (await this.connect()).withLock(this.name, () => {
       begun.resolve();
       return ended.promise;

@@ -1,6 +1,6 @@
 /** Runs one search in its own process, so that a control can load Holdfast with a bug. */
 import { existsSync, statfsSync } from 'node:fs';
-import { register } from 'node:module';
+import { registerHooks } from 'node:module';
 import { Worker } from 'node:worker_threads';
 import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 import type { SearchOptions } from '../../../suites/job-model/search.ts';
@@ -15,7 +15,17 @@ const MEMORY = '/dev/shm';
 const MEMORY_BYTES_MIN = 4 * 2 ** 30;
 
 const task: Task = JSON.parse(process.argv[2]!);
-if (task.bug) register('./hooks.mjs', import.meta.url, { data: patchSources(task.bug) });
+if (task.bug) {
+  const sources = patchSources(task.bug);
+  registerHooks({
+    load(url, context, next) {
+      const source = sources.get(url);
+      return source
+        ? { format: 'module-typescript', source, shortCircuit: true }
+        : next(url, context);
+    },
+  });
+}
 const { startDatabase } = await import('../../../suites/job-model/databases.ts');
 const { search } = await import('../../../suites/job-model/search.ts');
 

@@ -5,7 +5,6 @@
 import { randomUUID } from 'node:crypto';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { listen } from '#support/listening.ts';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 
 interface Account {
@@ -40,7 +39,7 @@ export class Provider {
 
   /** Holds back the responses for these customers, until the returned function is called. */
   hold(ids: readonly string[]): () => void {
-    const { promise, resolve } = deferred<void>();
+    const { promise, resolve } = Promise.withResolvers<void>();
     for (const id of ids) this.account(id).delay = () => promise;
     return resolve;
   }

@@ -4,7 +4,6 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { isStopped } from '#support/servers/daemon.ts';
 import type { TcpProxy } from '#support/servers/proxy.ts';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../../scripts/bundled.ts';
 import { trySetPriority } from '../../support/priority.ts';
 import type { Message, Outcome, Request, Settings } from './messages.ts';
@@ -21,8 +20,8 @@ export class Replica {
   /** The library's warnings, and the error that has ended the process. */
   output = '';
   readonly #child: ChildProcess;
-  readonly #ready = deferred<void>();
-  #stopped = deferred<{ atMs: number; isInTransaction: boolean }>();
+  readonly #ready = Promise.withResolvers<void>();
+  #stopped = Promise.withResolvers<{ atMs: number; isInTransaction: boolean }>();
   readonly #callers: ((outcome: Outcome) => void)[] = [];
 
   constructor(settings: Settings, proxy: TcpProxy | undefined) {
@@ -59,14 +58,14 @@ export class Replica {
   /** `isInTransaction` is known only on SQLite, where a process has one transaction at a time. */
   async waitForBreakpoint(): Promise<{ atMs: number; isInTransaction: boolean }> {
     const stop = await unlessStuck(this.#stopped.promise, 'the breakpoint');
-    this.#stopped = deferred();
+    this.#stopped = Promise.withResolvers();
     await until(() => isStopped(this.pid), 'SIGSTOP');
     return stop;
   }
 
   /** Never rejects: the end of the process is an outcome too. */
   try<C extends keyof Calls>(call: C, ...args: Parameters<Calls[C]>): Promise<Outcome> {
-    const { promise, resolve } = deferred<Outcome>();
+    const { promise, resolve } = Promise.withResolvers<Outcome>();
     const request: Request = { number: this.#callers.push(resolve) - 1, call, args };
     this.#child.send(request, () => {});
     void this.exited.then((end) => resolve({ error: `the process has ended with ${end}` }));

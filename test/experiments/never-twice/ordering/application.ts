@@ -1,7 +1,6 @@
 /** The code that a user would write: a handler that increments one counter per ordering key, and producers that enqueue its jobs. */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../../packages/holdfast/src/jobs/calls.ts';
 import { NonRetryableError } from '../../../../packages/holdfast/src/model/non-retryable.ts';
 import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
@@ -181,8 +180,8 @@ async function enqueueInTransaction(
   jobs: readonly NewJob[],
   { producer, version }: Change,
 ): Promise<(ending: 'commit' | 'rollback') => Promise<void>> {
-  const inserted = deferred<void>();
-  const decision = deferred<'commit' | 'rollback'>();
+  const inserted = Promise.withResolvers<void>();
+  const decision = Promise.withResolvers<'commit' | 'rollback'>();
   const rollback = new Error('a planned rollback');
   const ended = inOwnTransaction(app, async (tx) => {
     await enqueue(app, jobs, tx);

@@ -34,4 +34,4 @@ const tallies: Tally[] = [];
 for (const setting of JSON.parse(settings!))
   tallies.push(await runTakeovers({ ...plan, ...setting }));
 const isPatched = listMethods().some((method, at) => method !== before[at]);
-process.send!({ tallies, isPatched }, () => process.disconnect());
+process.send!({ tallies, isPatched }, () => process.disconnect!());

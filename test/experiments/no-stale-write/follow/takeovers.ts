@@ -10,7 +10,6 @@ import { inspect } from 'node:util';
 import { ORMS, type Orm } from '#support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
 import type { Sale } from '#support/orms/libraries.ts';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
@@ -145,7 +144,7 @@ async function takeOver(
   }: Record<'isAtomic' | 'sleepsThrough' | 'isUnaware', boolean>,
 ): Promise<number> {
   const grant = await old.holdfast.locks.acquire(seat);
-  const hasRead = deferred<void>();
+  const hasRead = Promise.withResolvers<void>();
   const succession = hasRead.promise.then(async () => {
     const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
     assert(await breakHold(next.holdfast.locks.context, hold, AbortSignal.timeout(60_000)));

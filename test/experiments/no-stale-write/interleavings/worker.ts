@@ -10,7 +10,6 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
-import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { connect, type LockClient } from '../../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 
@@ -59,8 +58,11 @@ export class Worker {
   readonly name: string;
   readonly #child: ChildProcess;
   readonly #resumeFile: string;
-  readonly #runs = new Map<number, { paused: Deferred<Details>; done: Deferred<Details> }>();
-  readonly #ready = deferred<void>();
+  readonly #runs = new Map<
+    number,
+    { paused: PromiseWithResolvers<Details>; done: PromiseWithResolvers<Details> }
+  >();
+  readonly #ready = Promise.withResolvers<void>();
   #lastId = 0;
 
   private constructor(context: Context, file: string, name: string, backendUrl: string) {
@@ -95,7 +97,10 @@ export class Worker {
   start(task: string, details: Details): TaskRun {
     rmSync(this.#resumeFile, { force: true });
     const id = ++this.#lastId;
-    const run = { paused: deferred<Details>(), done: deferred<Details>() };
+    const run = {
+      paused: Promise.withResolvers<Details>(),
+      done: Promise.withResolvers<Details>(),
+    };
     for (const { promise } of [run.paused, run.done]) promise.catch(() => {});
     this.#runs.set(id, run);
     this.#child.send({ id, task, details } satisfies Request);

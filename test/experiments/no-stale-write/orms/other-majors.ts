@@ -1,16 +1,15 @@
 /**
- * Runs `prove orms` with Prisma 6, MikroORM 7, and TypeORM 0.3 on Node.js 24. These can't be
+ * Runs `prove orms` with Prisma 6, MikroORM 6, and TypeORM 0.3. These can't be
  * installed alongside our pinned major versions, so they get a copy of the source under `.cache`,
  * where Node.js can still resolve every other package.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { delimiter, dirname, join, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
-import { installProgram } from '../../support/conda.ts';
 
-const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '7.2.16', '0.3.31'];
+const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '6.6.17', '0.3.31'];
 const PACKAGES = [
   ...['prisma', '@prisma/client', '@prisma/adapter-pg', '@prisma/adapter-mariadb'].map(
     (name) => `${name}@${PRISMA}`,
@@ -18,16 +17,14 @@ const PACKAGES = [
   ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
   `typeorm@${TYPEORM}`,
   // This library patches the TypeORM that is installed beside it.
-  'typeorm-transactional@0.5.0',
+  'typeorm-transactional@0.6.1',
 ];
 const STEP_MS_MAX = 600_000;
 
 export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
   const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}-${TYPEORM}`);
-  const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
-  const env = { ...process.env, PATH: [dirname(node), process.env.PATH].join(delimiter) };
   const run = (program: string, args: string[]) =>
-    promisify(execFile)(program, args, { cwd, env, timeout: STEP_MS_MAX });
+    promisify(execFile)(program, args, { cwd, timeout: STEP_MS_MAX });
   if (!existsSync(join(cwd, '.cache'))) {
     mkdirSync(cwd, { recursive: true });
     writeFileSync(join(cwd, 'package.json'), '{ "type": "module" }');
@@ -39,8 +36,9 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
       ...PACKAGES,
     ]);
     mkdirSync(join(cwd, '.cache'));
-    for (const path of ['.cache/runtimes', '.cache/conda-forge'])
-      symlinkSync(resolve(path), join(cwd, path));
+    symlinkSync(resolve('.cache/conda-forge'), join(cwd, '.cache/conda-forge'));
+    mkdirSync('.cache/runtimes', { recursive: true });
+    symlinkSync(resolve('.cache/runtimes'), join(cwd, '.cache/runtimes'));
     for (const tool of ['tsc', 'vitest'])
       symlinkSync(resolve('node_modules/.bin', tool), join(cwd, 'node_modules/.bin', tool));
   }
@@ -69,7 +67,9 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
   ];
   // The copy needs its own loader, because ours would resolve `#support` to this repository and its ORM versions.
   const flags = ['--conditions=holdfast/source', '--import', './scripts/typescript.mjs'];
-  const { stdout, stderr } = await run(node, [...flags, ...args]).catch((error) => error);
+  const { stdout, stderr } = await run(process.execPath, [...flags, ...args]).catch(
+    (error) => error,
+  );
   const line = String(stdout).match(/^\{"name".*/m)?.[0];
   const report: Report = line ? JSON.parse(line) : { ok: false, results: {}, control: {} };
   if (!report.ok)

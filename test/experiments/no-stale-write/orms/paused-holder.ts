@@ -2,7 +2,6 @@
  * Starts a booking with each client, with and without the guard. The process pauses itself once
  * every booking has seen that its seat is available.
  */
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import { book, describeFailure, openShops } from './shop.ts';
 
@@ -10,7 +9,7 @@ const [clients = '', locks = '', ...urls] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
 const lockClient = await connect(locks, { ttl: '5s', log: () => {} });
 const shops = await openShops(lockClient, clients.split(','), urls);
-const resumed = deferred<void>();
+const resumed = Promise.withResolvers<void>();
 let readers = 0;
 
 function stop(): void {

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { startNginx, startVarnish } from '#support/servers/cache.ts';
 import { freePort } from '#support/servers/daemon.ts';
 import { openBackend } from '../../../../packages/holdfast/src/backend/open.ts';
-import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import {
   type CacheRegion,
   nginxLocation,
@@ -36,7 +35,7 @@ export class Region {
   readonly #links: readonly CuttableProxy[];
   readonly #options: Omit<CandidateOptions, 'regions'>;
   #regions: readonly CacheRegion[] = [];
-  #leader: Deferred<Candidate> = deferred();
+  #leader: PromiseWithResolvers<Candidate> = Promise.withResolvers();
 
   private constructor(
     context: Context,
@@ -99,7 +98,7 @@ export class Region {
   /** Kills the purge leader. Resolves with the milliseconds until the region has the next one. */
   async replaceLeader(): Promise<number> {
     const { process } = await this.#leader.promise;
-    this.#leader = deferred();
+    this.#leader = Promise.withResolvers();
     const killedAtMs = performance.now();
     await endProcess(process);
     await this.#leader.promise;
@@ -144,7 +143,7 @@ export class Region {
   /** On a busy machine, a leader may also lose its lease. */
   #setLeader(candidate: Candidate): void {
     this.#leader.resolve(candidate);
-    this.#leader = deferred();
+    this.#leader = Promise.withResolvers();
     this.#leader.resolve(candidate);
   }
 }

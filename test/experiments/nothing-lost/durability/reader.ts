@@ -47,7 +47,7 @@ function readCareless(path: string): OrderedTable {
   if (newest) {
     const file = new Uint8Array(readFileSync(join(path, checkpointFile(newest))));
     sequence = getUint48(file, 10);
-    for (let at = CHECKPOINT_HEAD; ; ) {
+    for (let at = CHECKPOINT_HEAD; ;) {
       const length = getUint32(file, at);
       if (length === 0) break;
       table.appendChunk(file.slice(at + 8, at + 8 + length));
@@ -56,7 +56,7 @@ function readCareless(path: string): OrderedTable {
   }
   for (const name of segmentsIn(path)) {
     const file = new Uint8Array(readFileSync(join(path, segmentFile(name))));
-    for (let at = 0; at < file.length && getUint32(file, at + 4) !== 0; ) {
+    for (let at = 0; at < file.length && getUint32(file, at + 4) !== 0;) {
       const length = getUint32(file, at + 8);
       const changes = file.subarray(at + BATCH_HEAD, at + BATCH_HEAD + length);
       if (getUint48(file, at + 18) > sequence) applyChanges(table, changes);

@@ -89,4 +89,4 @@ send({ type: 'running' });
 await Promise.all([repeat(() => lockAndWrite(client)), repeat((round) => putOne(id, round))]);
 await client.close();
 await backend.close();
-process.disconnect();
+process.disconnect!();

@@ -2,4 +2,4 @@
 import { serve } from './service.ts';
 
 await serve();
-process.disconnect();
+process.disconnect!();

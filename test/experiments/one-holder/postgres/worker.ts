@@ -79,7 +79,7 @@ process.on('message', (message: ToWorker) => {
       stopping = true;
       return;
     case 'end':
-      process.disconnect();
+      process.disconnect!();
       return;
     default:
       inbox?.(message);

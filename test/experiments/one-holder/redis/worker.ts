@@ -8,7 +8,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { realRedlock } from '#support/real-redlock.ts';
-import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { type Command, type Event, LOGIN, type Settings, TTL_MS } from './messages.ts';
@@ -21,10 +20,10 @@ const { side, redis, databaseUrl, hasInfo }: Settings = JSON.parse(process.argv[
 const pool = new pg.Pool({ connectionString: databaseUrl });
 // Without the right to INFO, the ready check of ioredis prints a warning at each connection.
 const client = new Redis({ ...redis, ...LOGIN, enableReadyCheck: hasInfo }).on('error', () => {});
-let delivery: Deferred<void> | undefined;
+let delivery: PromiseWithResolvers<void> | undefined;
 process.on('message', (command: Command) => {
   delivery?.resolve();
-  delivery = command === 'delay' ? deferred() : undefined;
+  delivery = command === 'delay' ? Promise.withResolvers() : undefined;
 });
 process.on('disconnect', () => process.exit());
 

@@ -66,7 +66,7 @@ await serve(
 );
 await guardOfBackend?.close();
 await pool?.end();
-process.disconnect();
+process.disconnect!();
 
 async function fulfilOrder(): Promise<void> {
   const order = Math.floor(Date.now() / ORDER_EVERY_MS);

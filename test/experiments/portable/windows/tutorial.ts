@@ -20,8 +20,6 @@ export function followUnderWine(wine: Wine, page: string): Promise<string | unde
   }
   const batchFiles = {
     holdfast: `node node_modules/holdfast/${LIBRARY.manifest.bin!.holdfast}`,
-    // The esbuild of tsx does not start under Wine 8, so Node.js removes the types itself.
-    tsx: 'node',
     cp: 'node -e "fs.copyFileSync(process.argv[1], process.argv[2])"',
   };
   for (const [name, line] of Object.entries(batchFiles)) {

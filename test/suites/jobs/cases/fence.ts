@@ -3,7 +3,6 @@
  * commits once.
  */
 import assert from 'node:assert/strict';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, COMMIT, cases, hang, JOB, range, Stop, until } from '../scene.ts';
@@ -18,7 +17,7 @@ export const FENCE_CASES: Case[] = [
       changeRow,
     }) {
       const [frozen, stale, next] = [await open(), new Stop(), new Stop()];
-      const refusal = deferred<unknown>();
+      const refusal = Promise.withResolvers<unknown>();
       const work = (_: undefined, job: Job<unknown, number>) =>
         stale
           .wait()

@@ -1,7 +1,6 @@
 /** Jobs that make no progress, and the effects that are or aren't tied to them. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { fails, nothing, stayInside } from '../../database/scene.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, until } from '../scene.ts';
 
@@ -77,7 +76,7 @@ export const STALL_CASES: Case[] = [
       open,
     }) {
       const old = await open();
-      const closed = deferred<unknown>();
+      const closed = Promise.withResolvers<unknown>();
       let runs = 0;
       await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(3)));
       old.holdfast.defineJob(JOB, () => ++runs && closed.resolve(old.holdfast.close()), {

@@ -96,7 +96,7 @@ async function* listPossibleLockRequests(
   range: RangeRequest,
   isWanted: IsWanted,
 ): AsyncGenerator<readonly KeyValue[]> {
-  for (let { key } = range, more = true; more; ) {
+  for (let { key } = range, more = true; more;) {
     const page = await read(txn, { ...range, key, keysOnly: true, limit: PAGE_KEYS });
     more = page.more;
     if (more) key = keyAfter(page.kvs.at(-1)!.key);

@@ -168,7 +168,7 @@ async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Re
 
 async function breakHold(session: Session, hold: Hold, note: string): Promise<Result> {
   // A note is attached to the lease of the holder, which needs more rights than the delete.
-  for (let hasNote = note !== ''; ; ) {
+  for (let hasNote = note !== ''; ;) {
     const holder = await readHolder(session.read, hold);
     if (!holder) return NOT_HELD;
     const { key, lease, createRevision: revision } = holder.kv;

@@ -124,7 +124,7 @@ export async function waitForTurn(
 ): Promise<void> {
   place.waiting = new AbortController();
   const { signal } = place.waiting;
-  for (let known = first, failures = 0; !signal.aborted; ) {
+  for (let known = first, failures = 0; !signal.aborted;) {
     try {
       const ahead = await takeTurn(session, place, session.sendOnce, known);
       if (!ahead) return;

@@ -15,7 +15,7 @@ import {
 } from '@grpc/grpc-js';
 import { type Clock, HoldfastError } from 'holdfast';
 import { abortError, backendClosed, withOutcome } from 'holdfast/backend';
-import { deferred, onAbort, refProcess, unrefProcess } from 'holdfast/internal';
+import { onAbort, refProcess, unrefProcess } from 'holdfast/internal';
 import { authorityOf, type Endpoint } from '../config.ts';
 import { type CallEffect, toError } from './errors.ts';
 import type { Method } from './messages.ts';
@@ -113,7 +113,7 @@ export class MemberConnection {
     if (signal?.aborted) throw abortError(signal, 'rejected');
     const { clock } = this.#options;
     const [bytes, metadata] = [method.encode(request), toMetadata(headers)];
-    const result = deferred<Response>();
+    const result = Promise.withResolvers<Response>();
     const isSentWrite = (): boolean => effect === 'write' && call.isSent;
     const fail = (error: HoldfastError): void => {
       if (!this.#end(call)) return;

@@ -199,7 +199,7 @@ async function callWhileCutting(
 /** Only counts a cut if there was a connection to cut. Half of the cuts are TCP resets. */
 async function cutRepeatedly(proxy: TcpProxy, cuts: number, random: Random): Promise<void> {
   const deadlineMs = performance.now() + cuts * 2_000;
-  for (let done = 0; done < cuts; ) {
+  for (let done = 0; done < cuts;) {
     await sleep(random.next() * 200);
     if (performance.now() > deadlineMs) throw new Error('The client stopped reconnecting.');
     if (proxy.connections > 0) done++;

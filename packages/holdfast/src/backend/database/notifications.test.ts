@@ -8,7 +8,6 @@ import { startProxy } from '#support/servers/proxy.ts';
 import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import { poolWithoutListen } from '#support/without-listen.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { LockClient } from '../../client/client.ts';
 import { open } from '../postgres/open.ts';
 
@@ -40,7 +39,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     await using backend = await open(pool, { clock: new ManualClock() });
     await using waiter = new LockClient(backend, { clock, ttl: '1m' });
     const grant = await holder.acquire('c', { ttl: '1m' });
-    const queued = deferred<unknown>();
+    const queued = Promise.withResolvers<unknown>();
     const waiting = waiter.withLock('c', () => {}, { waitTimeout: 600, onWait: queued.resolve });
     await within(queued.promise, 'the place in the queue');
     await grant.release();

@@ -51,8 +51,7 @@ export interface Reply<T> {
 }
 
 export type LockRequestState =
-  | Notice
-  | { readonly id: LockRequestId; readonly name: string; readonly state: 'waiting' };
+  Notice | { readonly id: LockRequestId; readonly name: string; readonly state: 'waiting' };
 
 /** Identifies which streams a notification is for. */
 export interface Address {

@@ -6,7 +6,6 @@
 import { connect, type Socket } from 'node:net';
 import { abortable } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
-import { type Deferred, deferred } from '../../base/deferred.ts';
 import { socketAddress } from '../../base/node/local-socket.ts';
 import { backgroundClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -60,7 +59,7 @@ export class Guest implements Membership {
   readonly #socket: Socket;
   readonly #owner: Owner;
   readonly #lost = new AbortController();
-  readonly #pending = new Map<number, Deferred<unknown>>();
+  readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
   readonly #options: GuestOptions;
   #lastId = 0;
   #openCalls = 0;
@@ -130,7 +129,7 @@ export class Guest implements Membership {
 
   #ask<T>(request: Request): Promise<T> {
     if (this.lost.aborted) return Promise.reject(this.lost.reason);
-    const response = deferred<unknown>();
+    const response = Promise.withResolvers<unknown>();
     send(this.#socket, request);
     this.#pending.set(request.id, response);
     return response.promise as Promise<T>;

@@ -376,7 +376,6 @@ export class Machine {
     return Array.from(places?.values() ?? [], (place) => {
       const { token, generation, session, mode, slot, value, sinceMs, heldSinceMs } = place;
       const { by } = this.#session(session).row;
-      // Putting the spread first would be many times slower on Node.js 20.
       return { token, generation, session, mode, slot, value, sinceMs, heldSinceMs, ...by };
     });
   }

@@ -227,7 +227,7 @@ export class RedisDatabase implements Database {
 
   async #readNotices({ session, names }: Calls['notices'][0]): Promise<Reply<Calls['notices'][1]>> {
     const notices: LockRequestState[] = [];
-    for (let after: string | undefined; ; ) {
+    for (let after: string | undefined; ;) {
       const reply: Reply<{ notices: LockRequestState[]; after?: string }> = await this.#send(
         'notices',
         {
@@ -259,7 +259,7 @@ export class RedisDatabase implements Database {
   /** Reads and merges every page of changes, because a single page isn't a consistent snapshot. */
   async #readChanges({ prefix, cursor }: Calls['changes'][0]): Promise<Reply<Calls['changes'][1]>> {
     const changes = new Map<string, StoredRecord | undefined>();
-    for (let isWhole = false; ; ) {
+    for (let isWhole = false; ;) {
       const { response, dueMs } = await this.#send<Calls['changes'][1] & { hasMore: boolean }>(
         'changes',
         { prefix, cursor },

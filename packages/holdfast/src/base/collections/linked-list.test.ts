@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { type Link, LinkedList } from './linked-list.ts';
 
-it('keeps the values of a Set in the same order', () => {
-  fc.assert(
+it('keeps the values of a Set in the same order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.option(fc.nat())), (steps) => {
       const [list, model, links] = [
         new LinkedList<number>(),

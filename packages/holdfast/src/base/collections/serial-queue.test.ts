@@ -1,11 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
-import { deferred } from '../deferred.ts';
 import { SerialQueue } from './serial-queue.ts';
 
 test('work waits for the work before it, and runs although that fails', async () => {
   const queue = new SerialQueue();
-  const blocker = deferred<void>();
+  const blocker = Promise.withResolvers<void>();
   const work = vi.fn(async () => 'done');
   const [first, second] = [queue.next(() => blocker.promise), queue.next(work)];
   await nextTurn();

@@ -36,7 +36,6 @@ import { abortable } from '../abort.ts';
 import { toHex, utf8 } from '../bytes.ts';
 import { crc32c } from '../checksum.ts';
 import { type Clock, sleep } from '../clock.ts';
-import { type Deferred, deferred } from '../deferred.ts';
 import type { Random } from '../random.ts';
 import { unlessMissing } from './directories.ts';
 import { ensureLocked, lockFile } from './exclusive-file.ts';
@@ -91,7 +90,7 @@ export class ProcessLock {
   #former = NONE;
   /** Connections from processes that are waiting for us to release the lock. */
   readonly #waiting = new Set<Socket>();
-  #onServed: Deferred<void> | undefined;
+  #onServed: PromiseWithResolvers<void> | undefined;
 
   /** The directory must exist. All files that the lock creates there start with `lock`. */
   constructor(directory: string, options: ProcessLockOptions = {}) {
@@ -108,7 +107,7 @@ export class ProcessLock {
    */
   async run<T>(callback: () => T | Promise<T>, signal?: AbortSignal): Promise<T> {
     const earlier = this.#last;
-    const turn = deferred<void>();
+    const turn = Promise.withResolvers<void>();
     this.#last = earlier.then(() => turn.promise);
     try {
       await abortable(earlier, signal);
@@ -248,7 +247,7 @@ export class ProcessLock {
 
   async #letOthersFirst(): Promise<void> {
     if (this.#waiting.size === 0) return;
-    this.#onServed = deferred();
+    this.#onServed = Promise.withResolvers();
     const end = this.#clock.now() + YIELD_MS;
     const cancel = this.#clock.wakeAt(end, () => this.#onServed?.resolve());
     await this.#onServed.promise;

@@ -10,7 +10,6 @@ import { promisify } from 'node:util';
 import { utf8 } from '../../base/bytes.ts';
 import { crc32c } from '../../base/checksum.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { makeDirectory } from '../../base/node/directories.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import { systemClock } from '../../base/node/system.ts';
@@ -81,7 +80,7 @@ async function lockDevice(place: string, marks: string): Promise<() => Promise<v
   const directory = join(marks, `device-${crc32c(utf8(place)).toString(16)}`);
   makeDirectory(directory, 0o700);
   const lock = new ProcessLock(directory);
-  const [acquired, released] = [deferred<void>(), deferred<void>()];
+  const [acquired, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const hold = (): Promise<void> => {
     acquired.resolve();
     return released.promise;
@@ -218,7 +217,7 @@ export class CharacterDevice extends Duplex {
   }
 
   async #writeAll(chunk: Buffer): Promise<void> {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       at += (await this.#whenReady(() => writeTo(this.#fd, chunk, at, this.#endOf(chunk, at) - at)))
         .bytesWritten;
     }

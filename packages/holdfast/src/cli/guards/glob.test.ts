@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { measureCpuMs } from '#support/cpu-time.ts';
 import { globPattern } from './glob.ts';
@@ -6,13 +6,13 @@ import { globPattern } from './glob.ts';
 const textOf = (...characters: string[]): fc.Arbitrary<string> =>
   fc.string({ unit: fc.constantFrom(...characters), maxLength: 8 });
 
-test('a glob matches the same texts as its plain translation', () => {
+test('a glob matches the same texts as its plain translation', async () => {
   const agrees = (glob: string, text: string): boolean => {
     const plain = new RegExp(`^${glob.replaceAll('.', '\\.').replaceAll('*', '.*')}$`);
     return globPattern(glob).test(text) === plain.test(text);
   };
   const property = fc.property(textOf('*', '*', '1', '.'), textOf('1', '.', '/'), agrees);
-  fc.assert(property, { numRuns: 5_000 });
+  await fc.assert(property, { numRuns: 5_000 });
 });
 
 test('a long path that almost matches is refused without backtracking', () => {

@@ -7,7 +7,6 @@ import { existsSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
 import { adapterSource } from '../../database/adapter/dialect.ts';
 import type { DialectSource } from '../../database/database.ts';
-import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 
@@ -99,7 +98,8 @@ async function connectSqlite(url: string): Promise<Connection> {
   const path = url.replace(/^sqlite:(\/\/)?/i, '');
   if (!existsSync(path)) throw new HoldfastError('not-found', "The file doesn't exist.");
   const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');
-  const database = new (await loadSqlite())(path);
+  const { DatabaseSync } = process.getBuiltinModule('node:sqlite');
+  const database = new DatabaseSync(path);
   const adapter = new SqliteAdapter(database);
   return {
     async findDialect() {
@@ -111,12 +111,4 @@ async function connectSqlite(url: string): Promise<Connection> {
     },
     close: async () => adapter.close(),
   };
-}
-
-async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
-  const { DatabaseSync } = Object(process.getBuiltinModule('node:sqlite'));
-  // Before Node.js 22.16, node:sqlite is missing or lacks what the guard needs.
-  return DatabaseSync?.prototype.location
-    ? DatabaseSync
-    : await importPeer('better-sqlite3', 'sqlite: URLs');
 }

@@ -31,8 +31,7 @@ If a key changes quickly, you may not see every value.`)
   });
 
 type Change =
-  | ({ readonly type: 'put' } & StoredRecord)
-  | { readonly type: 'delete'; readonly key: string };
+  ({ readonly type: 'put' } & StoredRecord) | { readonly type: 'delete'; readonly key: string };
 
 /**
  * The backend resends all records after missed updates, so this filters out the ones that haven't

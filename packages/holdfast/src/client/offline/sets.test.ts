@@ -1,5 +1,5 @@
 /** Tests the CRDT laws on random histories, with replicas merged in any order. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { seededRandom } from '../../base/random.ts';
 import { GrowOnlySet } from './grow-only-set.ts';
@@ -82,8 +82,8 @@ function merged(...sets: readonly ObservedRemoveSet[]): ObservedRemoveSet {
 }
 
 describe('a set with add and remove', () => {
-  it('has the elements of its definition, whatever was merged', () => {
-    fc.assert(
+  it('has the elements of its definition, whatever was merged', async () => {
+    await fc.assert(
       fc.property(steps, (history) => {
         const { copies, models } = run(history);
         expect(copies.map((set) => [...set])).toEqual(models.map(({ elements }) => elements));
@@ -92,8 +92,8 @@ describe('a set with add and remove', () => {
     );
   });
 
-  it('is the same after merges in any order, in any groups, and repeated ones', () => {
-    fc.assert(
+  it('is the same after merges in any order, in any groups, and repeated ones', async () => {
+    await fc.assert(
       fc.property(steps, (history) => {
         const [a, b, c] = run(history).copies as [
           ObservedRemoveSet,
@@ -169,9 +169,9 @@ describe('a set with add and remove', () => {
   });
 });
 
-it('a set that only grows is the same after merges in any order', () => {
+it('a set that only grows is the same after merges in any order', async () => {
   const sets = fc.array(fc.array(element), { minLength: 2, maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(sets, (lists) => {
       const merge = (order: readonly string[][]): string => {
         const result = new GrowOnlySet();

@@ -1,7 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { statsOf } from '#support/client-stats.ts';
 import { setUp } from '#support/clients.ts';
-import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { connect, type LockClient } from '../client.ts';
@@ -63,7 +62,7 @@ test('elections, groups and read-write locks have their own ttl', async () => {
 
 test('the callback starts once all guards have advanced their high-water marks', async () => {
   await using locks = await connect('memory:');
-  const raised = deferred<void>();
+  const raised = Promise.withResolvers<void>();
   const guards = [{ fence: fenceMock() }, { fence: fenceMock().mockReturnValue(raised.promise) }];
   const work = vi.fn((grant: Grant) => grant);
   const running = locks.withLock('a', work, { guards });

@@ -94,7 +94,7 @@ export class View implements AsyncDisposable {
 
   async *#changes(signal: AbortSignal): AsyncIterable<this> {
     const { signal: closed } = this.#open;
-    for (let seen = 0; ; ) {
+    for (let seen = 0; ;) {
       await this.#until(() => this.#updates > seen || closed.aborted, signal);
       if (closed.aborted) return;
       seen = this.#updates;

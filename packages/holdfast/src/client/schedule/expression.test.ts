@@ -6,7 +6,7 @@ const NOW_MS = Date.UTC(2027, 0, 1);
 
 function momentsOf(cron: string, fromMs: number, untilMs: number): string[] {
   const moments: string[] = [];
-  for (let atMs: number | undefined = fromMs; ; ) {
+  for (let atMs: number | undefined = fromMs; ;) {
     atMs = nextMoment({ cron, timeZone: BERLIN }, atMs);
     if (atMs === undefined || atMs >= untilMs) return moments;
     moments.push(new Date(atMs).toISOString().slice(11, 16));

@@ -89,7 +89,7 @@ export function nextMoment(expression: Expression, afterMs: number): number | un
 /** Returns up to `count` of the latest run times at or before `untilMs`, oldest first. */
 export function newestMoments(expression: Expression, untilMs: number, count: number): number[] {
   const moments: number[] = [];
-  for (let limitMs = untilMs; moments.length < count; ) {
+  for (let limitMs = untilMs; moments.length < count;) {
     const atMs = newestMoment(expression, limitMs);
     if (atMs === undefined) break;
     moments.unshift(atMs);
@@ -105,7 +105,7 @@ function newestMoment(expression: Expression, untilMs: number): number | undefin
   const { cron, timeZone } = expression;
   // If the clocks were just set back, they've already shown a later time than they do now.
   const offsetMs = Math.max(offsetAt(timeZone, untilMs), offsetAt(timeZone, untilMs - DAY_MS));
-  for (let limitMs = untilMs + offsetMs; ; ) {
+  for (let limitMs = untilMs + offsetMs; ;) {
     const localMs = newestMatch({ cron, timeZone: 'UTC' }, limitMs);
     if (localMs === undefined) return undefined;
     const atMs = firstMomentAt(timeZone, localMs);

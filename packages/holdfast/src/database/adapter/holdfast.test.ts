@@ -16,7 +16,6 @@ import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import type { PresentedGrant } from '../../guard/index.ts';
 import type { Holdfast, HoldfastOptions } from '../../index.ts';
@@ -42,7 +41,7 @@ async function stayInside(
   guard: Holdfast<Sql>,
   grant: PresentedGrant = held(1),
 ): Promise<() => Promise<unknown>> {
-  const [entered, wake] = [deferred<void>(), deferred<void>()];
+  const [entered, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const call = guard.withFence(grant, async (tx) => {
     entered.resolve();
     await wake.promise;

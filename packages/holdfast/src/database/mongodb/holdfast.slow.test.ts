@@ -19,7 +19,6 @@ import { held } from '#support/stores/cases.ts';
 import { eventually } from '#support/waiting.ts';
 import { openMemoryBackend, openTestBackend } from '../../backend/memory.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect, type LockClient } from '../../index.ts';
 import { createHoldfast } from './index.ts';
 
@@ -48,7 +47,7 @@ async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const stall = async (
     call: (work: (session: ClientSession) => Promise<void>) => Promise<unknown>,
   ) => {
-    const [reached, resumed] = [deferred<void>(), deferred<void>()];
+    const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     onTestFinished(() => resumed.resolve());
     const ended = call((session) =>
       add(session, 100)
@@ -126,7 +125,7 @@ describe.skipIf(!installed('mongod'))(
       const { holdfast, client } = await open();
       const bookInParallel = async (name: string) => {
         const sales = client.db().collection(name);
-        const [first, second] = [deferred<void>(), deferred<void>()];
+        const [first, second] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
         const book = (seat: number, own: typeof first, other: typeof first) =>
           holdfast.withLock(`seats/${seat}`, async (session) => {
             await sales.insertOne({ seat }, { session }).finally(own.resolve);
@@ -265,7 +264,7 @@ describe.skipIf(!installed('mongod'))(
             return work(session);
           }),
         );
-        const [paused, resumed] = [deferred<void>(), deferred<void>()];
+        const [paused, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
         const { command } = Admin.prototype;
         vi.spyOn(Admin.prototype, 'command').mockImplementation(async function (
           this: Admin,
@@ -352,7 +351,7 @@ describe.skipIf(!installed('mongod'))(
       [38, 'with a poolSize of 40', { poolSize: 40 }, {}],
     ])('runs %i transactions at once %s', async (expected, _, options, settings) => {
       const { holdfast } = await open(options, settings);
-      const resumed = deferred<void>();
+      const resumed = Promise.withResolvers<void>();
       onTestFinished(() => resumed.resolve());
       let started = 0;
       const calls = Array.from({ length: 50 }, (_, at) =>

@@ -3,7 +3,6 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { installed } from '#support/servers/daemon.ts';
 import { type Mongo, startMongo } from '#support/servers/mongodb.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';
 import { createHoldfast } from './index.ts';
 
@@ -79,7 +78,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     async (name) => {
       const scene = await open();
       const write = async () => await EXITS[name]!(scene);
-      const ended = deferred<void>();
+      const ended = Promise.withResolvers<void>();
       let leftover: Promise<unknown> | undefined;
       const work = () => {
         leftover = ended.promise.then(write);
@@ -120,7 +119,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
 
   test('other requests write freely during the work, and its own tasks after the commit', async () => {
     const { holdfast, Order, connection, countPaid } = await open();
-    const [started, ended] = [deferred<void>(), deferred<void>()];
+    const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const request = started.promise
       .then(() => Order.create(PAID))
       .then(() => connection.transaction(() => Order.create(PAID)));
@@ -164,7 +163,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   test('of four simultaneous payments, none succeeds while its order stays unpaid', async () => {
     const { holdfast, Order, order: counter, countPaid } = await open();
     const orders = await Order.create([{}, {}, {}, {}]);
-    const allSaved = deferred<void>();
+    const allSaved = Promise.withResolvers<void>();
     let saves = 0;
     let charges = 0;
     const pay = async ({ id }: { id: string }) => {

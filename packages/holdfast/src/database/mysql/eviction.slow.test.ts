@@ -20,7 +20,6 @@ import {
   useShop,
 } from '#support/orms/mysql-shop.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import { createHoldfast } from './index.ts';
 
@@ -47,7 +46,7 @@ async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
     begin: (work: (tx: unknown) => Promise<void>) => Promise<unknown>,
     statement = 'do 0',
   ) {
-    const [sold, woken] = [deferred<void>(), deferred<void>()];
+    const [sold, woken] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const call = begin(async (tx) => {
       await sell('holder')(tx);
       sold.resolve();
@@ -75,7 +74,7 @@ async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
 
 /** Pauses a pool before each statement for which `isDue` holds. */
 function pauseWhen(isDue: (text: string) => boolean) {
-  const [reached, resumed] = [deferred<void>(), deferred<void>()];
+  const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   async function intercept(text: string): Promise<void> {
     if (!isDue(text)) return;
     reached.resolve();

@@ -17,7 +17,6 @@ import {
   takeGrants,
   useShop,
 } from '#support/orms/mysql-shop.ts';
-import { deferred } from '../../base/deferred.ts';
 import { createHoldfast } from './index.ts';
 
 useShop();
@@ -64,7 +63,11 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
   it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const { lock, old, next } = await takeGrants();
-    const [missed, inserted, gaveWay] = [deferred<void>(), deferred<void>(), deferred<void>()];
+    const [missed, inserted, gaveWay] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+    ];
     let phase = 'opening';
     const racer = await guardPool({}, async (text) => {
       if (phase === 'inserting') gaveWay.resolve();
@@ -218,8 +221,8 @@ describe.skipIf(lacking)('the guard', () => {
 
   it('releases its lease without waiting to restore the connection', async () => {
     const [lock] = newNames(1) as [string];
-    const isRestoring = deferred<void>();
-    const mayRestore = deferred<void>();
+    const isRestoring = Promise.withResolvers<void>();
+    const mayRestore = Promise.withResolvers<void>();
     let hasRunCallback = false;
     const { holdfast } = await guardPool({}, (text) => {
       if (!hasRunCallback || !text.includes('release_lock')) return undefined;

@@ -16,7 +16,6 @@ import {
   useShop,
 } from '#support/orms/mysql-shop.ts';
 import { eventually } from '#support/waiting.ts';
-import { deferred } from '../../base/deferred.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';
 import { openAdapter } from './holdfast.ts';
@@ -176,7 +175,7 @@ describe.skipIf(lacking)('ordering keys', () => {
     const { holdfast, tx, name } = await open();
     // InnoDB only checks a neighbor if the key's previous index entry is still there. This snapshot keeps it from being purged.
     await tx.query('select * from sales');
-    const [entered, resume] = [deferred<void>(), deferred<void>()];
+    const [entered, resume] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const stay = () => {
       entered.resolve();
       return resume.promise;

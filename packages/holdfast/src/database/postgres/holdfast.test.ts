@@ -3,7 +3,7 @@
  * tables.
  */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { installSql } from '#support/guard-schema.ts';
@@ -225,7 +225,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       fc.constantFrom(...`'"\\$?;-\n`),
       fc.string({ unit: 'binary', maxLength: 1 }),
     );
-    const texts = fc.sample(fc.string({ unit }), 2_000).filter((text) => !text.includes('\0'));
+    const samples = await fc.sample(fc.string({ unit }), { numRuns: 2_000 });
+    const texts = samples.filter((text) => !text.includes('\0'));
     const select = `select encode(convert_to(one, 'UTF8'), 'hex') as hex from unnest(${literal(texts)}) one`;
     for (const setting of ['standard_conforming_strings = off', `client_encoding = 'SJIS'`]) {
       const { rows } = await transaction((tx) =>

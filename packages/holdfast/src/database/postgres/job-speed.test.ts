@@ -18,7 +18,6 @@ import {
 } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
 import type { Clock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { EffectCall } from '../../jobs/calls.ts';
 import { hold, insert, type Statement, update } from '../../jobs/store/statements.ts';
@@ -355,7 +354,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     );
 
     it('abort a job that another process has cancelled', async () => {
-      const started = deferred<AbortSignal>();
+      const started = Promise.withResolvers<AbortSignal>();
       const jobs = await openIdleWorker('cancelled', ({ signal }) => {
         started.resolve(signal);
         return once(signal, 'abort');
@@ -368,7 +367,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it('wake another worker when the enqueuing process has no free slot', async () => {
-      const [busy, ran] = [deferred<void>(), deferred<void>()];
+      const [busy, ran] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const local = await openIdleWorker('overflow', () => busy.promise, 1);
       await local.enqueue(undefined, { id: 'slow' });
       await eventually(async () => (await local.get('slow'))?.state === 'running', 'the slow job');

@@ -20,7 +20,6 @@ import {
 } from '#support/servers/postgres.ts';
 import { eventually } from '#support/waiting.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { deferred } from '../../base/deferred.ts';
 import { COLUMNS } from '../../jobs/store/schema.ts';
 import { createHoldfast, type PostgresHoldfastOptions } from './index.ts';
 
@@ -53,7 +52,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   /** Starts a job, and resolves when its commit hangs. */
   async function hangInCommit(name: string, url?: string) {
     const { holdfast } = await open(url ? { url } : {});
-    const entered = deferred<void>();
+    const entered = Promise.withResolvers<void>();
     await holdfast
       .defineJob(
         name,

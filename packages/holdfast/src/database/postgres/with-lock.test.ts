@@ -12,7 +12,6 @@ import { customersOf, openPool } from '#support/orms/database.ts';
 import { hasPostgres, startClient } from '#support/postgres-backend.ts';
 import { type Postgres, startPostgres } from '#support/servers/postgres.ts';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
-import { deferred } from '../../base/deferred.ts';
 import { connect, type LockClient } from '../../client/client.ts';
 import {
   createHoldfast,
@@ -185,7 +184,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 
   it("stops sending statements after its lock is broken, and doesn't hold up the next holder", async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
-    const hasBegun = deferred<void>();
+    const hasBegun = Promise.withResolvers<void>();
     const loop = async (tx: pg.PoolClient): Promise<void> => {
       hasBegun.resolve();
       for (;;) await tx.query('select pg_sleep(0.02)');
@@ -279,8 +278,8 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 
   it('gives up after `waitTimeout`, behind this or another process', async () => {
     const [{ holdfast }, { holdfast: other }] = await Promise.all([openProcess(), openProcess()]);
-    const mayEnd = deferred<void>();
-    const hasBegun = deferred<void>();
+    const mayEnd = Promise.withResolvers<void>();
+    const hasBegun = Promise.withResolvers<void>();
     const holding = holdfast.withLock(
       'a',
       () => Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
@@ -630,7 +629,7 @@ describe.skipIf(!hasPostgres)('a joined lease', () => {
 
   it('is released by close, even if its callback never settles', async () => {
     const { holdfast } = await openProcess();
-    const started = deferred<void>();
+    const started = Promise.withResolvers<void>();
     const hang = () => new Promise(() => started.resolve());
     void holdfast.withLock('outer', (tx) => holdfast.withLock('inner', hang, { tx, ttl: '2s' }));
     await started.promise;

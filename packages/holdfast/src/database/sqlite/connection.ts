@@ -4,7 +4,7 @@ import { realpathSync } from 'node:fs';
 import { readText } from '../../base/thrown.ts';
 
 /**
- * A `Database` from better-sqlite3, or a `DatabaseSync` from node:sqlite (Node.js 22.16 or newer).
+ * A `Database` from better-sqlite3, or a `DatabaseSync` from node:sqlite.
  */
 export type SqliteDatabase = {
   prepare(sql: string): { all(...values: never[]): unknown[] };

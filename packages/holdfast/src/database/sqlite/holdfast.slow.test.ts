@@ -19,11 +19,11 @@ const PROGRAM = fileURLToPath(
 /** SQLite changes its files with `pwrite64`. Without a write-ahead log, the removal of the journal is the commit. */
 const STRACE = ['-e', 'trace=/^(write|pwrite64|unlink|unlinkat|fsync|fdatasync)$'];
 
-describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => {
+describe('SQLite', () => {
   let connect: Awaited<ReturnType<typeof loadSqlite>>;
   beforeAll(async () => {
     connect = await loadSqlite('better-sqlite3');
-  }, 600_000);
+  });
 
   test.skipIf(!installed('strace')).each(['wal', 'delete'])(
     'each step of an effect is on the disk before the next, with journal_mode = %s (needs strace)',

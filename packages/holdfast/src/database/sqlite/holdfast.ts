@@ -115,7 +115,7 @@ function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
   if (!isDatabase(first)) {
     throw new HoldfastError(
       'unsupported',
-      'The function passed to createHoldfast() must return a Database from better-sqlite3, or a DatabaseSync from node:sqlite (Node.js 22.16 or newer).',
+      'The function passed to createHoldfast() must return a Database from better-sqlite3, or a DatabaseSync from node:sqlite.',
     );
   }
   if ('inTransaction' in first) checkPeer('better-sqlite3');

@@ -6,7 +6,6 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { deferred } from '../../base/deferred.ts';
 import type { Token } from '../../model/token.ts';
 
 /**
@@ -41,7 +40,7 @@ export class Refills {
   add(path: string, { version, incoming, response, mayBeStoredLate }: RefillStart): void {
     const { socket } = response;
     if (!socket || socket.destroyed) return;
-    const stored = deferred<void>();
+    const stored = Promise.withResolvers<void>();
     // Abort an incomplete response, because caches don't store those. After a complete response,
     // half-close instead, which makes the cache close the connection once it's idle.
     const cut = (): void =>

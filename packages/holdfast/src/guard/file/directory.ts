@@ -393,7 +393,7 @@ async function append(target: string, size: number, data: Uint8Array): Promise<v
   const file = await open(target, APPEND_FLAGS, 0o644);
   try {
     await file.truncate(size);
-    for (let done = 0; done < data.length; ) {
+    for (let done = 0; done < data.length;) {
       done += (await file.write(data, done, data.length - done, size + done)).bytesWritten;
     }
     await file.sync();

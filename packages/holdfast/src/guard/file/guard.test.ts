@@ -19,7 +19,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { markOf } from '#support/marks.ts';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import type { WriteOptions } from '../handle.ts';
 import type { FileStep } from './directory.ts';
@@ -98,7 +97,7 @@ describe('a fenced directory', () => {
     const clock = new ManualClock();
     await using guard = await guardFiles(root, { lock: '{name}', clock });
     await guard.fence(held(1, 'known'));
-    const [locked, paused] = [deferred<void>(), deferred<void>()];
+    const [locked, paused] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const holding = new ProcessLock(join(root, '.holdfast/marks')).run(() => {
       locked.resolve();
       return paused.promise;

@@ -1,5 +1,4 @@
 /** Tracks the operations that gates and HTTP guards are running in this process. */
-import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { rejectionText } from '../fence.ts';
@@ -8,7 +7,7 @@ import type { MarkStore } from '../marks/mark-store.ts';
 
 /** A running operation that a newer one has to wait for. */
 export interface Unfinished {
-  readonly ended: Deferred<void>;
+  readonly ended: PromiseWithResolvers<void>;
   /** Used in the error message if the operation doesn't finish in time. */
   readonly description: string;
   abort(newer: Token): void;
@@ -57,7 +56,7 @@ const operations = shared[OPERATIONS];
 
 export class Operation implements Unfinished {
   readonly place: Place;
-  readonly ended: Deferred<void> = deferred();
+  readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
   /** Set by `begin`. Until then, newer operations don't wait for this one. */
   #grant: VerifiedGrant | undefined;
   #sinceMs = 0;

@@ -17,7 +17,6 @@ import { connect, type Socket } from 'node:net';
 import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { toHex } from '../../base/bytes.ts';
-import { type Deferred, deferred } from '../../base/deferred.ts';
 import { makeDirectory, unlessMissing } from '../../base/node/directories.ts';
 import {
   type LocalSocket,
@@ -194,7 +193,7 @@ export function olderRemoteOperations(directory: string, grant: VerifiedGrant): 
 }
 
 export class RemoteOperation implements Unfinished {
-  readonly ended: Deferred<void> = deferred();
+  readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #folder: string;
   readonly #name: string;
   #description = '';

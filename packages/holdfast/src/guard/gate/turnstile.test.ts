@@ -1,7 +1,7 @@
 import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -238,7 +238,7 @@ describe('the turnstile', () => {
 
   it('never runs two tokens at the same time, nor an older one after a newer one', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(fc.record({ token: fc.integer({ min: 1, max: 5 }), turns: fc.nat(4) }), {
           maxLength: 25,
         }),

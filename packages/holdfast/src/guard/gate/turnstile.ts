@@ -3,7 +3,6 @@
  * only stop stale operations from *starting*, so a newer holder also waits for older operations to
  * finish. That way, an older holder never makes a change after a newer holder's first one.
  */
-import { deferred } from '../../base/deferred.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
@@ -198,7 +197,7 @@ export class Turnstile {
     const elsewhere = directory === undefined ? [] : olderRemoteOperations(directory, grant);
     const older = new Set([...olderOperations(this.#place, grant), ...elsewhere]);
     if (older.size === 0) return;
-    const { promise: all, resolve } = deferred<void>();
+    const { promise: all, resolve } = Promise.withResolvers<void>();
     const removeListeners = [...older].map((each) =>
       whenEnded(each, () => {
         older.delete(each);

@@ -16,12 +16,7 @@ import type { VerifiedGrant } from './verified-grant.ts';
  * duplicated header is rejected.
  */
 export type PresentedGrant =
-  | GrantLike
-  | GrantCarrier
-  | string
-  | readonly string[]
-  | null
-  | undefined;
+  GrantLike | GrantCarrier | string | readonly string[] | null | undefined;
 
 /** A scheduled run, or another object that contains a grant. */
 export interface GrantCarrier {

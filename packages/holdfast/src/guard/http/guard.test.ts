@@ -16,7 +16,6 @@ import { Hono } from 'hono';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { listening } from '#support/listening.ts';
 import { MemoryMarks } from '#support/memory-marks.ts';
-import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { FileMarks } from '../marks/mark-store.ts';
@@ -137,7 +136,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
       ensure();
       return 'late';
     });
-    const begun = deferred<void>();
+    const begun = Promise.withResolvers<void>();
     const older = put(url, '33');
     await begun.promise;
     expect((await put(url, '34')).status).toBe(200);
@@ -145,7 +144,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
   });
 
   it('goes on working without its client, and the next holder waits', async () => {
-    const [begun, finish] = [deferred<void>(), deferred<void>()];
+    const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const stored: string[] = [];
     const url = await start(newGuard({ drain: 0, abortTimeout: 20 }), async ({ token }) => {
       begun.resolve();
@@ -190,7 +189,7 @@ type Handle = (save: () => Promise<void>, response: ServerResponse) => Promise<u
 
 /** Starts a write with token 33 that runs until `finish()`, and disconnects its client. */
 async function leaveDuring(handle: Handle) {
-  const [begun, finished] = [deferred<void>(), deferred<void>()];
+  const [begun, finished] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const stored: string[] = [];
   const guard = newGuard();
   const app = express().set('env', 'test');
@@ -225,13 +224,6 @@ async function* steps(save: () => Promise<void>): AsyncGenerator<string> {
   yield 'saved';
 }
 
-const FROM_GENERATOR: [string, Handle] = [
-  'a stream from a generator',
-  (save, response) => pipeline(Readable.from(steps(save)), response),
-];
-/** Since Node.js 22, `pipeline` waits for the generator of a destroyed stream. */
-const AWAITS_GENERATOR = Number.parseInt(process.versions.node, 10) >= 22;
-
 describe('after a client has left during a change', () => {
   it.each<[string, Handle]>([
     ['with a callback', (save) => new Promise<void>((done) => void save().then(done))],
@@ -242,7 +234,10 @@ describe('after a client has left during a change', () => {
       },
     ],
     ['in a generator', (save, response) => pipeline(steps(save), response)],
-    ...(AWAITS_GENERATOR ? [FROM_GENERATOR] : []),
+    [
+      'a stream from a generator',
+      (save, response) => pipeline(Readable.from(steps(save)), response),
+    ],
   ])('the next holder waits for the change: %s', async (_name, handle) => {
     const { stored, finish, newer } = await leaveDuring(handle);
     const waiting = newer();
@@ -254,7 +249,6 @@ describe('after a client has left during a change', () => {
   });
 
   it.each<[string, Handle]>([
-    ...(AWAITS_GENERATOR ? [] : [FROM_GENERATOR]),
     [
       'a stream',
       (save, response) => {
@@ -364,7 +358,7 @@ describe('withFence', () => {
   it('tells no client to repeat work that may have been done', async () => {
     const guard = newGuard();
     const within = newGuard({ drain: 0, abortTimeout: 0 });
-    const finish = deferred<void>();
+    const finish = Promise.withResolvers<void>();
     const older = within.withFence({ headers: { 'holdfast-token': '4' } }, () => finish.promise, {
       resource: 'q',
     });
@@ -432,7 +426,7 @@ describe('withFence', () => {
     const guard = newGuard();
     const stored: string[] = [];
     const broken = new Error('broken');
-    const late = deferred<void>();
+    const late = Promise.withResolvers<void>();
     const work = async ({ signal }: RequestHandle): Promise<void> => {
       const save = async (): Promise<void> => {
         await late.promise;

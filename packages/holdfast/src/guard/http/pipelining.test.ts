@@ -8,7 +8,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { listening } from '#support/listening.ts';
 import { MemoryMarks } from '#support/memory-marks.ts';
-import { deferred } from '../../base/deferred.ts';
 import { CacheAgent } from '../cache/agent.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { proxyServer } from './proxy.ts';
@@ -34,7 +33,7 @@ const post = async (url: string, token: string): Promise<number> =>
 const guard = (): Turnstile => new Turnstile(new MemoryMarks(), { drain: 50, abortTimeout: 1_000 });
 
 it("a client that disconnects with a queued request doesn't block a newer holder", async () => {
-  const begun = deferred<void>();
+  const begun = Promise.withResolvers<void>();
   // Answers only the newer token.
   const service = createServer((request, response) => {
     begun.resolve();
@@ -51,7 +50,7 @@ it("a client that disconnects with a queued request doesn't block a newer holder
 });
 
 it('the proxy refuses an upgrade only after the answers before it', async () => {
-  const begun = deferred<() => void>();
+  const begun = Promise.withResolvers<() => void>();
   const service = createServer((_request, response) => {
     begun.resolve(() => response.end('done'));
   });
@@ -79,7 +78,7 @@ it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
 );
 
 it('a cache that leaves with requests in the queue leaves no connection to the origin', async () => {
-  const begun = deferred<void>();
+  const begun = Promise.withResolvers<void>();
   const origin = createServer(() => begun.resolve());
   const agent = new CacheAgent(new MemoryMarks(), { origin: await listen(origin), caches: [] });
   const url = await listen(createServer((request, response) => agent.serve(request, response)));

@@ -15,7 +15,6 @@ import { listening } from '#support/listening.ts';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { within } from '#support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import type { TurnstileOptions } from '../gate/turnstile.ts';
 import { Turnstile } from '../gate/turnstile.ts';
 import { rejectionOf } from './problems.ts';
@@ -75,7 +74,7 @@ describe('the reverse proxy', () => {
   });
 
   it('ends a silent answer whose client has left behind a pipelined upload', async () => {
-    const ended = deferred<void>();
+    const ended = Promise.withResolvers<void>();
     const silent: RequestListener = (_, response) =>
       response.once('close', ended.resolve).write('.');
     const upstream = await listen(createServer(silent));
@@ -181,7 +180,7 @@ describe('requests in flight when a newer token arrives', () => {
 
   it('have an unknown outcome when the service closes the connection instead of answering', async () => {
     const clock = new ManualClock();
-    const received = deferred<Socket>();
+    const received = Promise.withResolvers<Socket>();
     const upstream = await listen(
       createServer((request, response) => {
         if (request.url === '/newer') response.end();

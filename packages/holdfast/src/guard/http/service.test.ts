@@ -7,7 +7,6 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { listening } from '#support/listening.ts';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../index.ts';
 import {
   type GuardProxyOptions,
@@ -103,7 +102,7 @@ describe.each<[string, typeof inHandler]>([
   });
 
   it("makes a read wait for the previous holder's in-flight write", async () => {
-    const begun = deferred<void>();
+    const begun = Promise.withResolvers<void>();
     const slow = storage(() => {
       begun.resolve();
       return pause(100);
@@ -126,7 +125,7 @@ describe.each<[string, typeof inHandler]>([
 
   it('reports each refusal once, and pins one backend ID for all resources', async () => {
     const refused: string[] = [];
-    const [begun, finish] = [deferred<void>(), deferred<void>()];
+    const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const hanging = storage(() => {
       begun.resolve();
       return finish.promise;

@@ -15,7 +15,6 @@ import { freshDirectory } from '#support/servers/daemon.ts';
 import { eventually, turn } from '#support/waiting.ts';
 import { startLocalGroup } from '#support/witnesses.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import {
   guardedService,
@@ -272,7 +271,7 @@ test('the expiry counts before and during an upload', async () => {
 test('a request that waits for an earlier holder has used its number, and no longer expires', async () => {
   const { open, sign, guardClock, grant, acquire } = await start();
   const guard = await open({ drain: '1m' });
-  const [begun, finish] = [deferred<void>(), deferred<void>()];
+  const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   closing.push(finish.resolve);
   const earlier = guard.withFence(
     await sign(),

@@ -1,6 +1,6 @@
 /** Fuzzes the bare fencing tokens that clients in other languages send in `Holdfast-Token`. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { HttpGuard } from './guard.ts';
@@ -53,8 +53,8 @@ async function statusFor(guard: HttpGuard, header: string): Promise<number> {
 }
 
 /** Sends a few headers to a new guard. The controls use `rewrite` to simulate a lenient parser. */
-function matchesModel(rewrite = (header: string): string => header): fc.IAsyncProperty<[string[]]> {
-  return fc.asyncProperty(headers, async (sent) => {
+function matchesModel(rewrite = (header: string): string => header): fc.Property<[string[]]> {
+  return fc.property(headers, async (sent) => {
     const guard = new HttpGuard(new MemoryMarks());
     let mark = 0;
     for (const header of sent) {
@@ -73,6 +73,6 @@ it.each<[string, (header: string) => string]>([
   ['accepts anything that looks like a number', (text) => String(Math.trunc(Number(text)) || text)],
   ['ignores spaces', (text) => text.trim()],
 ])('control: notices a parser that %s', async (_name, rewrite) => {
-  const { failed } = await fc.check(matchesModel(rewrite), { numRuns: 2_000, endOnFailure: true });
-  expect(failed).toBe(true);
+  const search = fc.assert(matchesModel(rewrite), { numRuns: 2_000, endOnFailure: true });
+  await expect(search).rejects.toThrow('Property failed');
 });

@@ -235,7 +235,7 @@ export class MarkFile {
     if (size < file.end) throw corrupt('the file was truncated');
     if (size === 0) throw corrupt('the file is empty');
     let rest: Buffer = Buffer.alloc(0);
-    for (let at = file.end; at < size; ) {
+    for (let at = file.end; at < size;) {
       const chunk = Buffer.alloc(Math.min(CHUNK_BYTES, size - at));
       const { bytesRead } = await readAsync(file.fd, chunk, 0, chunk.length, at);
       if (bytesRead === 0) throw corrupt('the file was truncated');
@@ -368,14 +368,14 @@ function* encodeAll(values: ReadonlyMap<string, Stored>): Generator<Buffer> {
 }
 
 async function writeAll(fd: number, bytes: Uint8Array): Promise<void> {
-  for (let written = 0; written < bytes.length; ) {
+  for (let written = 0; written < bytes.length;) {
     const { bytesWritten } = await writeAsync(fd, bytes, written, bytes.length - written, null);
     written += bytesWritten;
   }
 }
 
 function writeAt(fd: number, bytes: Buffer, at: number): void {
-  for (let written = 0; written < bytes.length; ) {
+  for (let written = 0; written < bytes.length;) {
     written += writeSync(fd, bytes, written, bytes.length - written, at + written);
   }
 }

@@ -11,11 +11,10 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { ProcessLock } from '../../base/node/process-lock.ts';
 import type { TokenRule } from '../fence.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
@@ -71,7 +70,7 @@ describe('stored marks', () => {
     const writer = FileMarks.open(root);
     await writer.raise(grant(1), 'reusable', 1);
     await writer.close();
-    const [locked, paused] = [deferred<void>(), deferred<void>()];
+    const [locked, paused] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const holding = new ProcessLock(root).run(() => {
       locked.resolve();
       return paused.promise;
@@ -196,7 +195,7 @@ describe('stored marks', () => {
       { maxLength: 12 },
     );
     await fc.assert(
-      fc.asyncProperty(attempts, async (list) => {
+      fc.property(attempts, async (list) => {
         for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
           const marks = { a: 0, b: 0 };
           for (const { token, rule, resource } of list) {

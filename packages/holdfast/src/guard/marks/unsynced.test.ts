@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { deferred } from '../../base/deferred.ts';
 import { FileMarks } from './mark-store.ts';
 import { MarkTable } from './mark-table.ts';
 
@@ -21,7 +20,7 @@ test('a mark that another process has written is not used before it is durable',
   const dead = FileMarks.open(root);
   await dead.raise(grant, 'reusable', 1);
   await dead.close();
-  const [begun, finish] = [deferred<void>(), deferred<void>()];
+  const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   sync.before = () => {
     begun.resolve();
     return finish.promise;

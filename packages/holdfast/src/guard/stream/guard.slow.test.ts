@@ -10,7 +10,6 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { keepAliveMs } from '#support/keep-alive.ts';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { guardStream, StreamGuard, type StreamGuardOptions } from './guard.ts';
 
 const closing: (() => unknown)[] = [];
@@ -169,7 +168,11 @@ describe('the stream guard', () => {
   });
 
   it("serves a holder's connections in order, even if the first one waits for the mark", async () => {
-    const [device, marks, stored] = [new SlowDevice(), new MemoryMarks(), deferred<void>()];
+    const [device, marks, stored] = [
+      new SlowDevice(),
+      new MemoryMarks(),
+      Promise.withResolvers<void>(),
+    ];
     const raise = marks.raise.bind(marks);
     let raises = 0;
     marks.raise = async (...given) => {
@@ -362,7 +365,7 @@ describe('the stream guard', () => {
     const { connect } = await start(device);
     const { socket, heard } = await connect('holdfast 1\n', true);
     await expect.poll(heard).toBe('ok 1\n');
-    for (let sent = 0; device.writableLength === 0; ) {
+    for (let sent = 0; device.writableLength === 0;) {
       socket.write(Buffer.alloc(1_000));
       sent += 1_000;
       await expect.poll(() => device.bytesWritten, { interval: 5 }).toBe(sent);

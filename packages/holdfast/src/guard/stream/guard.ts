@@ -557,7 +557,7 @@ class FrameReader {
 
   /** Splits the result of `take` into small writes, at frame boundaries. */
   *piecesOf(frames: Uint8Array): Generator<Uint8Array> {
-    for (let at = 0; at < frames.length; ) {
+    for (let at = 0; at < frames.length;) {
       const last = Math.min(at + PIECE_BYTES, frames.length) - 1;
       const end =
         (this.#delimiter === undefined ? last : frames.indexOf(this.#delimiter, last)) + 1;

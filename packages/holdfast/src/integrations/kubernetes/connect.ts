@@ -82,7 +82,7 @@ export function parseClusterUrl(url: string): ClusterOptions {
 async function loadKubeConfig(): Promise<KubeConfigLike> {
   checkPeer('@kubernetes/client-node');
   const { KubeConfig } = await import('@kubernetes/client-node').catch((cause) => {
-    const text = `Can't load @kubernetes/client-node. Install it next to holdfast (on Node.js 20, use version 1). The import failed with: ${errorMessage(cause)}`;
+    const text = `Can't load @kubernetes/client-node. Install it next to holdfast. The import failed with: ${errorMessage(cause)}`;
     throw new HoldfastError('unsupported', text, { cause });
   });
   try {

@@ -264,7 +264,9 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(requests.mock.calls.length).toBeLessThanOrEqual(6);
   });
 
-  test.sequential('an extension overtakes a burst of calls, and waiters hold up no other lock', async () => {
+  test('an extension overtakes a burst of calls, and waiters hold up no other lock', {
+    concurrent: false,
+  }, async () => {
     const redlock = new Redlock([newClient()], WAIT);
     const lock = await redlock.acquire(['held'], LONG_MS);
     const waiters = Array.from({ length: 40 }, () =>
@@ -282,7 +284,9 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all(waiters);
   });
 
-  test.sequential('a burst of free locks against a distant Redis does not fail', async () => {
+  test('a burst of free locks against a distant Redis does not fail', {
+    concurrent: false,
+  }, async () => {
     await using proxy = await startProxy(server.port, { delayMs: 15 });
     const redlock = new Redlock([newClient(proxy.port)]);
     await Promise.all(Array.from({ length: 3_000 }, (_, i) => redlock.acquire([`${i}`], LONG_MS)));
@@ -334,12 +338,15 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     );
   });
 
-  test.sequential('a blocked event loop is not blamed on Redis', async () => {
+  test('a blocked event loop is not blamed on Redis', {
+    concurrent: false,
+    timeout: 20_000,
+  }, async () => {
     const lock = await new Redlock([newClient()]).acquire(['a'], LONG_MS);
     const extending = lock.extend(LONG_MS);
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_200);
     await (await extending).release();
-  }, 20_000);
+  });
 
   test('a call fails when Redis stays silent, and the next one succeeds', async () => {
     await using proxy = await startProxy(server.port);
@@ -355,7 +362,9 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await redlock.acquire(['b'], LONG_MS, WAIT);
   }, 20_000);
 
-  test.sequential("an unreleased lock doesn't stay on the heap or keep its own session", async () => {
+  test("an unreleased lock doesn't stay on the heap or keep its own session", {
+    concurrent: false,
+  }, async () => {
     const redlock = new Redlock([newClient()]);
     const sessions = new Set<unknown>();
     const take = async (_: unknown, i: number) => {

@@ -5,7 +5,6 @@
 
 import type { LockRequestId } from '../../backend/contract.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
-import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { Token } from '../../model/token.ts';
 import { type SessionContext, SharedSession } from './shared-session.ts';
 import type { SilenceLimit } from './silence-limit.ts';
@@ -20,7 +19,7 @@ interface Wait {
   readonly onTurn: (token: Token) => Promise<void>;
 }
 
-interface Turn extends Deferred<true> {
+interface Turn extends PromiseWithResolvers<true> {
   readonly awaited: Set<string>;
 }
 
@@ -95,7 +94,10 @@ class WaitingSession extends SharedSession {
 
   async wait({ names, untilMs, onTurn }: Wait): Promise<boolean> {
     const { clock } = this.#context;
-    const [id, turn] = [this.newId(), { ...deferred<true>(), awaited: new Set(names) }];
+    const [id, turn] = [
+      this.newId(),
+      { ...Promise.withResolvers<true>(), awaited: new Set(names) },
+    ];
     turn.promise.catch(() => {});
     this.#turns.set(id, turn);
     let hasMoved = false;

@@ -6,7 +6,6 @@
 import type { LockRequest, PrefixQuery } from '../../backend/contract.ts';
 import { readPages } from '../../backend/pages.ts';
 import { abortable, onAbort } from '../../base/abort.ts';
-import { deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import type { LockClient } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
@@ -93,7 +92,7 @@ export function webLocks(locks: LockClient): LockManager {
       if (typeof callback !== 'function')
         throw new TypeError('The last argument must be a callback.');
       const request = parseRequest(`${name}`, options ?? {});
-      const { promise, resolve } = deferred<void>();
+      const { promise, resolve } = Promise.withResolvers<void>();
       arrivals.add(promise);
       void promise.then(() => arrivals.delete(promise));
       const grant = await take(locks.context, request, resolve).finally(resolve);

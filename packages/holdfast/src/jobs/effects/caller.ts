@@ -5,7 +5,6 @@
 
 import { abortable } from '../../base/abort.ts';
 import { setResponseTimeout, sleep, waitAtMost } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { randomId } from '../../base/node/system.ts';
 import { CLEANUP_MS_MAX } from '../../client/serverless.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
@@ -240,7 +239,7 @@ export class Caller {
     ms: number,
   ): { outcome: Promise<Outcome<T>>; isInTime: Promise<boolean> } {
     const { clock } = this.#tables.host;
-    const isInTime = deferred<boolean>();
+    const isInTime = Promise.withResolvers<boolean>();
     const deadline = new AbortController();
     const abort = (): void => {
       isInTime.resolve(false);
@@ -349,7 +348,7 @@ export class Caller {
   #save(seen: EffectRow, rule: (row: EffectRow) => EffectChange | undefined): Promise<EffectRow> {
     const tables = this.#tables;
     return this.#services.shutdown.effects.run(async () => {
-      for (let row: EffectRow | undefined = seen; ; ) {
+      for (let row: EffectRow | undefined = seen; ;) {
         const change = rule(row ?? seen);
         if (!change) return row ?? seen;
         if (change.state !== 'unused') this.#ensureNotPruned(seen, row);

@@ -370,7 +370,7 @@ function parseBulkChange(
 }
 
 async function changeAll(tables: Tables, change: Change<JobRow>, limits: Limits): Promise<number> {
-  for (let total = 0; ; ) {
+  for (let total = 0; ;) {
     const [changed] = await tables.run([update('jobs', { ...change, limit: BATCH_ROWS })], limits);
     if (changed === 0) return total;
     total += changed;

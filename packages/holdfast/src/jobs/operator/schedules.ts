@@ -43,7 +43,7 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
   ): Promise<void> {
     const limits = parseLimits(options);
     // Checking the revision keeps a delayed copy of this statement from undoing a newer decision.
-    for (let changed = 0; changed === 0; ) {
+    for (let changed = 0; changed === 0;) {
       const { key, revision } = await readSchedule(tables, name, limits);
       const change = { where: { key, revision }, set: { paused_at, revision: revision + 1 } };
       [changed] = await tables.run([update('schedules', change)], limits);

@@ -3,7 +3,6 @@
  * of them.
  */
 import { onAbort } from '../../base/abort.ts';
-import { type Deferred, deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { JobId } from '../../model/jobs.ts';
@@ -39,7 +38,7 @@ export interface AwaitedJob extends JobId, JobIdentity {
 
 interface WatchedJob {
   readonly job: AwaitedJob;
-  readonly callers: Set<Deferred<JobOutcome | undefined>>;
+  readonly callers: Set<PromiseWithResolvers<JobOutcome | undefined>>;
   /** If the job's ID already existed, the stored key may differ from the caller's. */
   orderingHash: string | null;
   isWaiting: boolean;
@@ -83,7 +82,7 @@ export class Results {
   watch(job: AwaitedJob): Watch {
     const { isNew, ordering_hash: orderingHash = null } = job;
     const identity = identify(job);
-    const caller = deferred<JobOutcome | undefined>();
+    const caller = Promise.withResolvers<JobOutcome | undefined>();
     const watch: WatchedJob = this.#watches.get(identity) ?? {
       job,
       callers: new Set(),

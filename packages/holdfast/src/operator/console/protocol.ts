@@ -137,12 +137,7 @@ export interface Reads extends JobReads {
  * `erasePayload=true`, and only skips a pending `onFailure` handler with `force=true`.
  */
 export type JobAction =
-  | 'retry-job'
-  | 'restart-job'
-  | 'cancel-job'
-  | 'retry-failed'
-  | 'cancel-failed'
-  | 'resolve-effect';
+  'retry-job' | 'restart-job' | 'cancel-job' | 'retry-failed' | 'cancel-failed' | 'resolve-effect';
 
 /** `POST ?api=NAME`. With `extra=true`, `run` may add a run. */
 export type Action = JobAction | 'run' | 'pause' | 'resume' | 'break';

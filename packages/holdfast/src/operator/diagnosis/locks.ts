@@ -22,11 +22,7 @@ import { type Finding, listFindings, type Observations } from './findings.ts';
 const ITEMS_MAX = 20_000;
 
 export type SurveyPart =
-  | 'locks'
-  | 'summaries'
-  | 'schedules'
-  | 'rejected writes'
-  | 'failing leaders';
+  'locks' | 'summaries' | 'schedules' | 'rejected writes' | 'failing leaders';
 
 export interface Survey extends Observations {
   readonly findings: readonly Finding[];

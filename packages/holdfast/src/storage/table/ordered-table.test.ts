@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { seededRandom } from '../../base/random.ts';
@@ -73,8 +73,8 @@ function write(
 }
 
 describe('the ordered table', () => {
-  test('is the same as a plain map, and so is each snapshot until it is released', () => {
-    fc.assert(
+  test('is the same as a plain map, and so is each snapshot until it is released', async () => {
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 300 }), (changes) => {
         const table = new OrderedTable();
         const plain = new PlainTable();
@@ -97,8 +97,8 @@ describe('the ordered table', () => {
     );
   });
 
-  test('is shown by a savepoint as it was, whenever that is read', () => {
-    fc.assert(
+  test('is shown by a savepoint as it was, whenever that is read', async () => {
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 300 }), (changes) => {
         const table = new OrderedTable();
         const plain = new PlainTable();

@@ -251,7 +251,7 @@ export class RecordHeap {
     this.#chunks[chunk]!.end = units;
     this.#chunks[chunk]!.used = units;
     this.usedBytes += memory.length;
-    for (let at = 0; at < units; ) {
+    for (let at = 0; at < units;) {
       const from = at;
       const section = this.#sectionAt(base + at);
       const addresses: number[] = [];

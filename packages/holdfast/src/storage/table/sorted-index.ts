@@ -175,7 +175,7 @@ export class SortedIndex {
     this.#key = undefined;
     this.bytes += bytes;
     const blocks = this.#ownBlocks();
-    for (let from = 0; from < addresses.length; ) {
+    for (let from = 0; from < addresses.length;) {
       if ((blocks.at(-1)?.count ?? BLOCK_ENTRIES) === BLOCK_ENTRIES) this.#push(this.#newBlock());
       const block = this.#ownBlock(blocks.length - 1);
       const added = addresses.slice(from, from + BLOCK_ENTRIES - block.count);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
 
@@ -93,10 +93,10 @@ describe('compared with a brute-force search', () => {
       return { input, output, callMs, returnMs: callMs + lasts };
     });
 
-  it('agrees with brute force on small histories', () => {
+  it('agrees with brute force on small histories', async () => {
     let good = 0;
     let bad = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(operation, { maxLength: 6 }), (history) => {
         const expected = bruteForce(history, 0);
         if (expected) good++;

@@ -1,6 +1,5 @@
 /** Test cases for a single guard call: locking, handle lifetime, cancellation, and events. */
 import assert from 'node:assert/strict';
-import { deferred } from '../../base/deferred.ts';
 import { andThen } from './and-then.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK } from './scene.ts';
 
@@ -62,7 +61,7 @@ export const CALL_CASES: readonly Case[] = [
     name: "a callback that lost its lock can't write or block the next holder",
     needs: ['withLock', 'asyncCallback'],
     async run(scene) {
-      const [hasLost, wake] = [deferred<void>(), deferred<void>()];
+      const [hasLost, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const older = scene.guard.withLock(LOCK, (handle) =>
         scene.append(handle, '0', async () => {
           await scene.locks.forceRelease(LOCK, { reason: 'a test of the guard' });

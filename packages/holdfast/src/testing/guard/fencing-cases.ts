@@ -1,7 +1,6 @@
 /** Test cases for which lock holders a guard accepts, both sequentially and concurrently. */
 import assert from 'node:assert/strict';
 import { sleep } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { TOKEN_MAX } from '../../model/token.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK, type Scene } from './scene.ts';
@@ -155,7 +154,7 @@ export const FENCING_CASES: readonly Case[] = [
       const commit = async (handle: unknown) => fixture.commit?.(handle);
       const [older, newer] = await scene.olderAndNewer();
       const other = await scene.open();
-      const hasRead = deferred<void>();
+      const hasRead = Promise.withResolvers<void>();
       const second = hasRead.promise.then(() =>
         other.withFence(newer, (handle) => scene.append(handle, '1'), { lock: LOCK }),
       );
@@ -183,7 +182,7 @@ async function takeOver(
 ): Promise<void> {
   const { fixture } = scene;
   const [older, newer] = await scene.olderAndNewer();
-  const writeMs = deferred<number>();
+  const writeMs = Promise.withResolvers<number>();
   const keepWriting = (handle: unknown) =>
     repeat(WRITES, async (index) => {
       const startMs = systemClock.now();
@@ -229,7 +228,7 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
   const [older, newer] = await scene.olderAndNewer();
   const other = await scene.open();
   if (hasMark) await scene.write(older, '-');
-  const hasRead = { older: deferred<void>(), newer: deferred<void>() };
+  const hasRead = { older: Promise.withResolvers<void>(), newer: Promise.withResolvers<void>() };
   const calls: Promise<unknown>[] = [];
   const start = (holder: 'older' | 'newer'): Promise<unknown> => {
     const [index, guard, grant] = holder === 'older' ? [0, scene.guard, older] : [1, other, newer];

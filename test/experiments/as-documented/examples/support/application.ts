@@ -23,10 +23,8 @@ export class Application {
   /** For all programs. They inherit no address of the user's own databases. */
   readonly env: Record<string, string>;
   readonly #context: Context;
-  readonly #node: string;
 
-  constructor(context: Context, commands: string, node: string = process.execPath) {
-    this.#node = node;
+  constructor(context: Context, commands: string) {
     this.#context = context;
     this.env = { PATH: `${commands}${delimiter}${process.env.PATH}`, HOME: context.scratch };
   }
@@ -51,8 +49,8 @@ export class Application {
 
   start(...[name, command, { env, pauseAt, within = [], isQuiet } = {}]: Role): Program {
     const [file = '', ...rest] = typeof command === 'string' ? command.split(' ') : command;
-    const node = [this.#node, ...(pauseAt ? ['--import', './pause.js'] : [])];
-    const main = file.endsWith('.ts') ? [...node, file.replace(/ts$/, 'js')] : [file];
+    const node = [process.execPath, ...(pauseAt ? ['--import', './pause.ts'] : [])];
+    const main = file.endsWith('.ts') ? [...node, file] : [file];
     const [program = '', ...args] = [...within, ...main, ...rest];
     const child = spawn(program, args, {
       cwd: this.#context.scratch,

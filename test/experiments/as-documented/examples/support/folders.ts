@@ -1,7 +1,6 @@
 /** Copies folders from `examples/` next to the installed package tarball. */
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { transform } from 'esbuild';
 import { installPacked } from '../../../../../scripts/packed.mjs';
 import { tool } from '../../../../../scripts/tool.mjs';
 
@@ -21,7 +20,7 @@ export async function installFor(folder: string, examples: readonly string[]): P
   const packages = examples.flatMap(packagesOf);
   await installPacked(
     folder,
-    packages.filter((name) => name !== 'holdfast' && name !== 'tsx'),
+    packages.filter((name) => name !== 'holdfast'),
   );
 }
 
@@ -39,22 +38,13 @@ export function applyEdit(text: string, [file, from, to]: Edit): string {
   return parts.join(to);
 }
 
-/** Makes a copy that Node.js runs directly, which is several times as fast as starting tsx for each process. */
-export async function buildExample(
-  example: string,
-  to: string,
-  edits: readonly Edit[],
-): Promise<void> {
+/** Copies an example, applies the edits, and adds the helpers that inject faults. */
+export function buildExample(example: string, to: string, edits: readonly Edit[]): void {
   copyExample(example, to);
   const read = (file: string): string => readFileSync(join(to, file), 'utf8');
   for (const edit of edits) writeFileSync(join(to, edit[0]), applyEdit(read(edit[0]), edit));
   for (const file of ['pause.ts', 'unguarded.ts'])
     cpSync(new URL(file, import.meta.url), join(to, file));
-  for (const file of readdirSync(to).filter((name) => name.endsWith('.ts'))) {
-    const source = read(file).replace(/('\.\/[\w-]+)\.ts'/g, "$1.js'");
-    const { code } = await transform(source, { loader: 'ts', target: 'node20' });
-    writeFileSync(join(to, file.replace(/ts$/, 'js')), code);
-  }
 }
 
 /** Resolves with the compiler's errors, if there are any. The packages must be installed in `scratch`. */
@@ -62,11 +52,13 @@ export function checkTypes(scratch: string, names: readonly string[]): Promise<s
   for (const name of names) copyExample(name, join(scratch, 'types', name));
   const compilerOptions = {
     module: 'nodenext',
-    lib: ['es2023', 'esnext.disposable'],
+    lib: ['es2026', 'esnext.disposable'],
     types: ['node'],
     strict: true,
     noUncheckedIndexedAccess: true,
     allowImportingTsExtensions: true,
+    erasableSyntaxOnly: true,
+    verbatimModuleSyntax: true,
     noEmit: true,
     skipLibCheck: true,
   };

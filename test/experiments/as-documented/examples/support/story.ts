@@ -9,7 +9,7 @@ import type { Context, Report, Results, Story } from '../../../../../scripts/exp
 import { isolated } from '../../../support/hosts.ts';
 import { Application } from './application.ts';
 import { buildExample, type Edit, installFor } from './folders.ts';
-import { findNewNode, installStandalone } from './standalone.ts';
+import { installStandalone } from './standalone.ts';
 
 const RUN_MS_MAX = 150_000;
 
@@ -43,8 +43,6 @@ interface Outline extends Omit<Story, 'run'> {
   readonly fault?: Edit;
   readonly expected: Results;
   readonly controls: readonly Control[];
-  /** Slow setup, such as compiling an addon, that shouldn't count toward the story's timeout. */
-  prepare?(): Promise<unknown>;
 }
 
 export interface ExampleStory extends Story, Outline {
@@ -77,7 +75,6 @@ export function withoutGuard(file: string, guard: string, harm: Results): Contro
 }
 
 async function tell(plot: Plot, context: Context): Promise<Report> {
-  await plot.prepare?.();
   if ('drive' in plot) return await tellPart(plot, context);
   let report: Report = { ok: true, results: {}, control: {} };
   for (const { name, requires, drive } of plot.parts) {
@@ -126,9 +123,8 @@ function runCopy(
   edits: readonly Edit[],
 ): Promise<Results> {
   return isolated(context, async (own) => {
-    await buildExample(plot.name, own.scratch, plot.fault ? [plot.fault, ...edits] : edits);
-    const node = plot.isStandalone ? findNewNode() : undefined;
-    const app = new Application(own, join(context.scratch, 'node_modules', '.bin'), node);
+    buildExample(plot.name, own.scratch, plot.fault ? [plot.fault, ...edits] : edits);
+    const app = new Application(own, join(context.scratch, 'node_modules', '.bin'));
     return await within(plot.drive(app, own), `the end of ${plot.name}`, RUN_MS_MAX);
   });
 }

@@ -180,7 +180,7 @@ async function askInTurn<T>(
   limit: Required<Limit> & { readonly seedMs?: number },
   ask: (seed: Endpoint, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  for (const left = [...seeds]; ; ) {
+  for (const left = [...seeds]; ;) {
     const seed = left.shift() as Endpoint;
     try {
       if (left.length === 0) return await ask(seed, limit.signal);

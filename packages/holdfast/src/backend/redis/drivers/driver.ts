@@ -34,8 +34,7 @@ export interface Topology {
 
 /** Translates the addresses that servers announce, for clients behind NAT. */
 export type AddressMap =
-  | Readonly<Record<string, Address>>
-  | ((address: string) => Address | null | undefined);
+  Readonly<Record<string, Address>> | ((address: string) => Address | null | undefined);
 
 export function mapAddress({ host, port }: Address, map?: AddressMap): Partial<Address> {
   const key = `${host}:${port}`;

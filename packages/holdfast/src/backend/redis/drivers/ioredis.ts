@@ -1,7 +1,6 @@
 /** Connects to Redis using the `ioredis` package. */
 import type { Socket } from 'node:net';
 import { type Clock, waitAtMost } from '../../../base/clock.ts';
-import { deferred } from '../../../base/deferred.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import { checkPeer } from '../../../peer.ts';
 import {
@@ -107,7 +106,7 @@ export async function readTopology(target: object, clock: Clock): Promise<Topolo
  */
 async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
   const events = ['ready', 'close', 'end', 'error'] as const;
-  const ended = deferred<true>();
+  const ended = Promise.withResolvers<true>();
   const end = (): void => ended.resolve(true);
   for (const event of events) client.on(event, end);
   const hasEnded = await waitAtMost(clock, READY_MS_MAX, ended.promise);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { assign, toNameId } from './assignment.ts';
 
@@ -8,9 +8,9 @@ const TOKEN = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const assignTo = (tokens: readonly number[], ids = IDS) =>
   assign(new Map(tokens.map((token) => [token, ids])));
 
-test('each name goes to a replica that lists it, in whichever order the lists have arrived', () => {
+test('each name goes to a replica that lists it, in whichever order the lists have arrived', async () => {
   const entries = fc.array(fc.tuple(TOKEN, fc.shuffledSubarray(IDS.slice(0, 20))));
-  fc.assert(
+  await fc.assert(
     fc.property(entries, (all) => {
       const lists = new Map(all);
       const assigned = assign(lists);
@@ -21,8 +21,8 @@ test('each name goes to a replica that lists it, in whichever order the lists ha
   );
 });
 
-test('with equal lists, shares differ by at most one name', () => {
-  fc.assert(
+test('with equal lists, shares differ by at most one name', async () => {
+  await fc.assert(
     fc.property(fc.uniqueArray(TOKEN, { minLength: 1 }), fc.nat(50), (tokens, count) => {
       const owners = [...assignTo(tokens, IDS.slice(0, count)).values()];
       const shares = tokens.map((token) => owners.filter((owner) => owner === token).length);

@@ -5,7 +5,6 @@
  */
 import { abortable, type LinkedAbort, linkAbort } from '../../../base/abort.ts';
 import { sleep } from '../../../base/clock.ts';
-import { deferred } from '../../../base/deferred.ts';
 import { type Duration, parseDurationStrict } from '../../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { checkName, checkText, reservedKey } from '../../../model/names.ts';
@@ -60,7 +59,7 @@ export class Distribution implements AsyncDisposable {
   readonly #runs = new Set<Promise<unknown>>();
   readonly #ended: Promise<void>;
   #list: List;
-  #recordChanged = deferred<void>();
+  #recordChanged = Promise.withResolvers<void>();
 
   /** @internal */
   constructor(
@@ -164,7 +163,7 @@ export class Distribution implements AsyncDisposable {
   }
 
   async #publishUntilChange(membership: Grant, roster: Roster): Promise<void> {
-    const changed = deferred<void>();
+    const changed = Promise.withResolvers<void>();
     this.#recordChanged = changed;
     await this.#writeRecord(membership, roster.toRecord(this.#list.keys()));
     await abortable(changed.promise, membership.signal);

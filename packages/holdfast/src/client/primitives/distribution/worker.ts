@@ -1,7 +1,6 @@
 /** Runs a distribution's callback for one name in a loop, acquiring the lock again each time. */
 import { onAbort } from '../../../base/abort.ts';
 import { sleep } from '../../../base/clock.ts';
-import { deferred } from '../../../base/deferred.ts';
 import { errorMessage } from '../../../model/errors.ts';
 import type { ClientContext } from '../../context.ts';
 import { Grant } from '../../grant.ts';
@@ -47,7 +46,7 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
     value: DISTRIBUTION_VALUE,
     toGrant: (init) => new Grant(init),
   };
-  const ended = deferred<Grant | undefined>();
+  const ended = Promise.withResolvers<Grant | undefined>();
   let hasBegun = false;
   const callback = async (grant: Grant): Promise<void> => {
     hasBegun = true;

@@ -115,7 +115,7 @@ async function* readHolds(
   owner: string,
   signal: AbortSignal,
 ): AsyncGenerator<{ readonly hold: Hold; readonly from: SessionId }> {
-  for (let last: Hold | undefined; ; ) {
+  for (let last: Hold | undefined; ;) {
     const [found] = (await reader.queue(name, signal)).holders;
     if (!found || ownerOf(found) !== owner || (last && found.token !== last.token)) return;
     const { token, generation } = found;

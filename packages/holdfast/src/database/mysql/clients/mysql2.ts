@@ -2,7 +2,6 @@
 import { EventEmitter } from 'node:events';
 import { Readable } from 'node:stream';
 import { abortable, onAbort } from '../../../base/abort.ts';
-import { deferred } from '../../../base/deferred.ts';
 import { checkPeer, importPeer } from '../../../peer.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
@@ -51,7 +50,7 @@ export function mysql2Driver({
   async function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
     const { connection, release } = await acquire();
     config = connection.config;
-    const broken = deferred<never>();
+    const broken = Promise.withResolvers<never>();
     let isBroken = false;
     const destroy = (cause: unknown = new Error('the connection was closed')): void => {
       isBroken = true;
@@ -64,7 +63,7 @@ export function mysql2Driver({
     broken.promise.catch((error) => running.fail(error));
     const send: Send = (start) => {
       if (isBroken) return broken.promise;
-      const { promise, resolve, reject } = deferred<Foreign[]>();
+      const { promise, resolve, reject } = Promise.withResolvers<Foreign[]>();
       start((error, ...results) => (error ? reject(error) : resolve(results)));
       return running.add(promise);
     };

@@ -5,7 +5,6 @@
  */
 
 import type { EventEmitter } from 'node:events';
-import { deferred } from '../../../base/deferred.ts';
 import { classesOf, loadPg } from '../../../postgres/driver.ts';
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
@@ -136,7 +135,7 @@ function checkedConnection(connection: Foreign, gate: StatementGate): object {
     },
     async *streamQuery(query: Foreign, ...rest: unknown[]) {
       check(query);
-      const ended = deferred<void>();
+      const ended = Promise.withResolvers<void>();
       gate.running.add(ended.promise).catch(() => {});
       try {
         yield* connection.streamQuery(query, ...rest);

@@ -27,7 +27,7 @@ export async function findGroups(
 ): Promise<Group[]> {
   const { namespace } = tables;
   const groups: Group[] = [];
-  for (let open = states; open.length > 0; ) {
+  for (let open = states; open.length > 0;) {
     const parts = open.map((state): UnionPart<JobRow> => {
       const last = groups.findLast((group) => group.state === state);
       const after = last && [last.name];

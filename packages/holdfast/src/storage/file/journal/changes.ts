@@ -35,7 +35,7 @@ function write(target: Bytes, at: number, kind: number, key: Bytes, length: numb
 
 /** Applies the changes of one batch, in order. */
 export function applyChanges(table: Table, changes: Bytes): void {
-  for (let at = 0; at < changes.length; ) {
+  for (let at = 0; at < changes.length;) {
     if (at + CHANGE_HEAD > changes.length) throw unreadable();
     const kind = changes[at]!;
     const length = getUint32(changes, at + 4);

@@ -119,7 +119,7 @@ export class Journal {
   write(batch: Bytes, length: number, isLast = false): number {
     const position = this.#writeHead(batch, length, isLast);
     const { fd } = this.#segment;
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       done += writeSync(fd, batch, done, length - done, this.#end + done);
     }
     const bytes = roundToSectors(length);

@@ -187,7 +187,7 @@ class Recovery {
     const { position: start } = this.#start;
     let last = start.sequence;
     let sliceEnd = SLICE_BYTES;
-    for (let at = 0; at < file.length; ) {
+    for (let at = 0; at < file.length;) {
       if (end && this.#position.sequence >= end.sequence) return false;
       const batch = decodeBatch(file, at);
       if (!batch) {

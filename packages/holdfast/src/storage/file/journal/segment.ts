@@ -154,7 +154,7 @@ export async function writeZeros(
   to: number,
   { synced = false, pieceBytes = STEP_BYTES, signal }: ZerosOptions,
 ): Promise<void> {
-  for (let at = from; at < to; ) {
+  for (let at = from; at < to;) {
     signal?.throwIfAborted();
     const end = Math.min(at - (at % STEP_BYTES) + STEP_BYTES, to);
     // Start a step's writes together, since each may queue behind the app's thread pool tasks.
@@ -168,7 +168,7 @@ export async function writeZeros(
 }
 
 async function writePiece(file: FileHandle, from: number, to: number): Promise<void> {
-  for (let at = from; at < to; ) at += (await file.write(ZEROS, 0, to - at, at)).bytesWritten;
+  for (let at = from; at < to;) at += (await file.write(ZEROS, 0, to - at, at)).bytesWritten;
 }
 
 /** Throws `ENOSPC` up front if `bytes` won't fit, so we don't fill the disk for other programs. */
