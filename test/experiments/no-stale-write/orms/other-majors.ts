@@ -17,7 +17,7 @@ const PACKAGES = [
   ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
   `typeorm@${TYPEORM}`,
   // This library patches the TypeORM that is installed beside it.
-  'typeorm-transactional@0.6.1',
+  'typeorm-transactional@0.5.0',
 ];
 const STEP_MS_MAX = 600_000;
 

@@ -48,12 +48,12 @@ export function typeormTransactionalContext(
 }
 
 /**
- * Gives the callback its own copy of the store. With the `AUTO` storage driver, the library's `run`
- * shares one store among all of a request's parallel tasks, so two Holdfast calls could end up
- * writing in each other's transactions.
+ * Gives the callback its own copy of the store. In version 0.5, the `AUTO` storage driver shares one
+ * `store` among all of a request's parallel tasks, so two Holdfast calls could end up writing in
+ * each other's transactions.
  */
 function runInCopy<T>(storage: Foreign, callback: () => T): T {
-  if (!storage.context.getStore) return storage.run(callback);
+  if (!storage.context.getStore || !storage.store) return storage.run(callback);
   const copy = new storage.store.constructor();
   copy.storage = new Map(storage.store.storage);
   return storage.context.run(copy, callback);
