@@ -5,11 +5,13 @@ import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
 import { streamError } from '../statements.ts';
+import { connect } from './mysql2.ts';
 
 export function kyselyDriver({
   pool,
   poolSize,
   tracksChanges,
+  reveal,
   provide,
   wrap,
 }: KyselyBridge): Driver {
@@ -25,6 +27,13 @@ export function kyselyDriver({
     poolSize,
     tracksChanges,
     borrow: (use) => provide((connection) => use(adapt(connection))),
+    // Kysely hides its pool, but MikroORM exposes the one that it gave to Kysely.
+    ...(reveal && {
+      async connect(signal) {
+        const { config }: Foreign = await reveal();
+        return await connect(config.connectionConfig, signal);
+      },
+    }),
   };
 }
 

@@ -88,7 +88,8 @@ export function mysql2Driver({
   return { pool, poolSize, tracksChanges, borrow, connect: (signal) => connect(config, signal) };
 }
 
-async function connect(config: object, signal: AbortSignal): Promise<Query> {
+/** Opens a connection outside the pool, using the `config` of a pooled one. */
+export async function connect(config: object, signal: AbortSignal): Promise<Query> {
   const mysql = await importPeer<Foreign>('mysql2', 'connecting outside the pool');
   signal.throwIfAborted();
   // The query rejects with the same error.
