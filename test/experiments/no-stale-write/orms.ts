@@ -3,7 +3,7 @@
  * connect through PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the
  * locks live in the same database. On MySQL and MariaDB, the locks live in Redis.
  *
- * `--installed` skips Prisma 6 and MikroORM 7, and `--clients Knex,Prisma` selects clients.
+ * `--installed` skips Prisma 6 and MikroORM 6, and `--clients Knex,Prisma` selects clients.
  * `--long` adds the driver tests for the clients listed in `--tests`.
  */
 
@@ -129,7 +129,7 @@ export const experiment: Experiment = {
     if (context.long) add('tests: ', runTests(context));
     if (!clients) add('', await proveStores(context));
     if (!clients && !installed)
-      add('Prisma 6, MikroORM 7, TypeORM 0.3: ', await proveOtherMajors(context));
+      add('Prisma 6, MikroORM 6, TypeORM 0.3: ', await proveOtherMajors(context));
     return total;
   },
 };

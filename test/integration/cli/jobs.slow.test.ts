@@ -15,6 +15,7 @@ import { freePort, installed } from '#support/servers/daemon.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { postgresCommands } from '#support/servers/postgres.ts';
 import { STORES, type StoreName } from '#support/stores/index.ts';
+import { loadSqlite, sqliteNotes } from '#support/stores/sqlite.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/database/holdfast.ts';
@@ -66,6 +67,11 @@ async function startMariaDb(): Promise<string> {
   return server.url;
 }
 
+async function openNodeSqlite(path: string) {
+  const connect = await loadSqlite('node:sqlite');
+  return sqliteNotes(() => connect(path));
+}
+
 /** No guard has a backend, unless a test gives it one. */
 async function startDatabase(name: StoreName) {
   const store = await STORES[name]();
@@ -77,7 +83,9 @@ async function startDatabase(name: StoreName) {
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
   const openHoldfast = async (options: HoldfastOptions = {}) => {
-    const notes = await store.open(address);
+    // These tests run the CLI in their own process, and it uses node:sqlite. Two copies of SQLite in
+    // one process release each other's file locks, so the application has to use node:sqlite too.
+    const notes = name === 'sqlite' ? await openNodeSqlite(address) : await store.open(address);
     cleanup(() => notes.close());
     const holdfast = (await notes.guard({ log: () => {}, ...options })) as Guard;
     cleanup(() => holdfast.close());

@@ -566,7 +566,7 @@ describe('the stream guard', () => {
   it('closes rejected and replaced connections, even if the client keeps sending', async () => {
     const clock = new ManualClock();
     const { guard, connect } = await start(new SlowDevice(), { clock });
-    const count = promisify(guard.server.getConnections.bind(guard.server));
+    const count = () => promisify(guard.server.getConnections).call(guard.server);
     const replaced = await connect('holdfast 33\n', true);
     await expect.poll(replaced.heard).toBe('ok 33\n');
     const holder = await connect('holdfast 34\n');
