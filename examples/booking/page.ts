@@ -6,7 +6,7 @@ interface View {
   replica: string;
   booked: (typeof bookings.$inferSelect)[];
   latest: (typeof reports.$inferSelect)[];
-  query: Record<string, string>;
+  query: Record<string, string | undefined>;
 }
 
 const RESULTS = new Map([

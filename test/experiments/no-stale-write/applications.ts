@@ -54,7 +54,7 @@ function withoutFaults(name: string, story: ExampleStory): ExampleStory {
       await startDatabase(app, context);
       app.env.VENDURE_DISABLE_TELEMETRY = 'true';
       await app.run('setup', 'setup.ts', { isQuiet: true });
-      cpSync(`test/experiments/no-stale-write/applications/${name}.mjs`, app.path('healthy.js'));
+      cpSync(`test/experiments/no-stale-write/applications/${name}.mjs`, app.path('healthy.ts'));
       const output = await app.run('healthy', 'healthy.ts');
       const count = (what: string) => Number(new RegExp(` ${what} (\\d+)$`, 'm').exec(output)?.[1]);
       return { 'healthy cases passed': count('pass'), 'healthy cases failed': count('fail') };

@@ -12,7 +12,7 @@ import { findBlocks } from '../../../../scripts/markdown.ts';
 import { installPacked, pack } from '../../../../scripts/packed.mjs';
 
 const BLOCK_MS_MAX = 180_000;
-const INSTALL = /^npm install (\S+\.tgz) (.*)$/m;
+const INSTALL = /^npm install (\S+\.tgz)(.*)$/m;
 
 export interface Reader {
   readonly folder: string;
@@ -49,15 +49,15 @@ function applyDiff(diff: string, folder: string): void {
 
 /** Returns the commands that remain to be run. */
 async function install(commands: string, { folder, usesRegistry }: Reader): Promise<string> {
-  const [, path, specs] = INSTALL.exec(commands) ?? [];
-  if (!path || !specs) return commands;
+  const [, path, specs = ''] = INSTALL.exec(commands) ?? [];
+  if (!path) return commands;
   const tarball = await pack();
   if (basename(path) !== basename(tarball)) throw new Error(`${path} is another version`);
   if (usesRegistry) return commands.replace(path, JSON.stringify(tarball));
   await installPacked(folder);
   const link = (from: string, to: string): void =>
     symlinkSync(resolve('node_modules', from), join(folder, 'node_modules', to));
-  for (const spec of specs.split(' ')) {
+  for (const spec of specs.match(/\S+/g) ?? []) {
     const name = spec.replace(/\b@.*/, '');
     mkdirSync(dirname(join(folder, 'node_modules', name)), { recursive: true });
     link(spec.startsWith('redlock@5') ? 'redlock5' : name, name);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { close, inventory, locking } from './shop.js';
+import { close, inventory, locking } from './shop.ts';
 
 /** These cases must not depend on the speed of the machine. */
 const PATIENT = { timeout: 50 };

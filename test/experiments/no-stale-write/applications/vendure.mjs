@@ -15,7 +15,7 @@ import {
   SchedulerService,
   TransactionalConnection,
 } from '@vendure/core';
-import { config } from './config.js';
+import { config } from './config.ts';
 
 /** The body of the task `custom`, which each case replaces. */
 let work;

@@ -8,6 +8,7 @@ import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } fro
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
+import { LIBRARY } from '../../../../scripts/workspaces.mjs';
 
 const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '6.6.17', '0.3.31'];
 const PACKAGES = [
@@ -18,6 +19,8 @@ const PACKAGES = [
   `typeorm@${TYPEORM}`,
   // This library patches the TypeORM that is installed beside it.
   'typeorm-transactional@0.5.0',
+  // Otherwise, the CLI would load the old version that Knex depends on.
+  `commander@${LIBRARY.manifest.dependencies!.commander}`,
 ];
 const STEP_MS_MAX = 600_000;
 
