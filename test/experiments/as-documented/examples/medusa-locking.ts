@@ -4,7 +4,7 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'medusa-locking',
-  about: 'Medusa reserves the last item in stock only once, even though a process freezes',
+  about: 'a frozen Medusa process can't reserve the last item, or block another buyer',
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   columns: ['with follow', 'without'],
@@ -13,7 +13,8 @@ export const story = defineStory({
     {
       change: 'provider.ts takes the same lock without follow',
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
-      harm: { 'lamps reserved (1 in stock)': 2 },
+      // Medusa locks the stock's row, so the frozen buyer blocks the other one instead of overselling.
+      harm: { 'the second buyer is served': false },
     },
   ],
   async drive(app, context) {

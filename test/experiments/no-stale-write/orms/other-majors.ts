@@ -25,7 +25,11 @@ const PACKAGES = [
 const STEP_MS_MAX = 600_000;
 
 export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
-  const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}-${TYPEORM}`);
+  // MikroORM 6 mistakes a folder with a dot in its name for a file, and looks for packages above it.
+  const cwd = resolve(
+    '.cache',
+    ['orms', PRISMA, MIKRO_ORM, TYPEORM].join('-').replaceAll('.', '_'),
+  );
   const run = (program: string, args: string[]) =>
     promisify(execFile)(program, args, { cwd, timeout: STEP_MS_MAX });
   if (!existsSync(join(cwd, '.cache'))) {
