@@ -1,7 +1,7 @@
 <!-- The front page's stale-write demo. The reader can step two processes in any order, following the rules in bank.ts. -->
 <script setup>
 import { computed, onUnmounted, ref, watch } from 'vue';
-import { act, openBank } from './bank.ts';
+import { act, openBank, suggest } from './bank.ts';
 
 const TTL_MS = 2_000;
 const TITLES = { plain: 'Only a lock', guarded: 'With Holdfast' };

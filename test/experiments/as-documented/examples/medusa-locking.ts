@@ -4,7 +4,7 @@ import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'medusa-locking',
-  about: 'a frozen Medusa process can't reserve the last item, or block another buyer',
+  about: "a frozen Medusa process can't reserve the last item, or block another buyer",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   columns: ['with follow', 'without'],
