@@ -91,6 +91,8 @@ export async function bundle({ folder, manifest, entryPoints }) {
     await build({
       bundle: true,
       target: 'node26',
+      // `prove windows` runs this bundle on Node.js 22, which can't parse `await using`.
+      supported: { using: false },
       logLevel: 'silent',
       entryPoints: [...sources, ...commands],
       outdir: `${folder}/dist`,

@@ -66,7 +66,8 @@ export function startWine({ scratch, cleanup }: Context): Wine {
 function installNode(): void {
   if (existsSync(join(NODE, 'node.exe'))) return;
   console.error(`installing Node.js for Windows into ${NODE} …`);
-  const source = ['--channel', 'conda-forge', '--platform', 'win-64', 'nodejs=26'];
+  // Node.js 26 crashes on startup under Wine 8.
+  const source = ['--channel', 'conda-forge', '--platform', 'win-64', 'nodejs=22'];
   execFileSync('micromamba', ['create', '--yes', '--quiet', '--prefix', NODE, ...source]);
 }
 
