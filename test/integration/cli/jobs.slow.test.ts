@@ -83,8 +83,8 @@ async function startDatabase(name: StoreName) {
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
   const openHoldfast = async (options: HoldfastOptions = {}) => {
-    // These tests run the CLI in their own process, and it uses node:sqlite. Two copies of SQLite in
-    // one process release each other's file locks, so the application has to use node:sqlite too.
+    // The CLI uses node:sqlite, and here it shares a process with the application. Two copies of
+    // SQLite in one process release each other's file locks, so the application uses node:sqlite too.
     const notes = name === 'sqlite' ? await openNodeSqlite(address) : await store.open(address);
     cleanup(() => notes.close());
     const holdfast = (await notes.guard({ log: () => {}, ...options })) as Guard;

@@ -14,7 +14,7 @@ export const story = defineStory({
       change: 'provider.ts takes the same lock without follow',
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
       // Medusa locks the stock's row, so the frozen buyer blocks the other one instead of overselling.
-      harm: { 'the second buyer is served': false },
+      harm: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': false },
     },
   ],
   async drive(app, context) {
