@@ -10,7 +10,7 @@ export {
   type MetadataOptions,
 } from './metadata/guard.ts';
 
-const VERSION = '1.0.0-rc.4';
+const VERSION = '1.0.0-rc.5';
 
 checkPackageVersion('@holdfast/byzantine', VERSION);
 

@@ -8,6 +8,6 @@ export { open } from './backend/open.ts';
 export { URL_OPTIONS } from './client/config.ts';
 export { readHealth } from './client/health.ts';
 
-const VERSION = '1.0.0-rc.4';
+const VERSION = '1.0.0-rc.5';
 
 checkPackageVersion('@holdfast/etcd', VERSION);

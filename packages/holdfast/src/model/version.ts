@@ -1,2 +1,2 @@
 /** The version of this package. */
-export const VERSION = '1.0.0-rc.4';
+export const VERSION = '1.0.0-rc.5';
