@@ -49,6 +49,12 @@ export function checkPackageVersion(name: string, version: string): void {
   );
 }
 
+/** Our own packages aren't on npm, so installing one by name could fetch someone else's code. */
+function toInstallArgument(name: string): string {
+  if (!name.startsWith('@holdfast/')) return name;
+  return `/path/to/${name.slice(1).replace('/', '-')}-${VERSION}.tgz`;
+}
+
 /** Reads `package.json` from disk, because many packages don't export it. */
 function readVersion(name: string): string | undefined {
   try {
@@ -81,7 +87,7 @@ export async function importPeer<T>(name: string, purpose: string): Promise<T> {
     const detail = readVersion(name) ? ` The import failed with: ${errorMessage(cause)}` : '';
     throw new HoldfastError(
       'unsupported',
-      `Holdfast needs the package "${name}" for ${purpose}. Install it next to holdfast or your bundle (npm install ${name}).${detail}`,
+      `Holdfast needs the package "${name}" for ${purpose}. Install it next to holdfast or your bundle (npm install ${toInstallArgument(name)}).${detail}`,
       { cause },
     );
   }
