@@ -8,7 +8,7 @@ import { openPool } from '#support/orms/database.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { runCall } from '../../../packages/holdfast/src/database/postgres/job-statements.ts';
-import type { Connection } from '../../../packages/holdfast/src/database/sqlite/connection.ts';
+import type { SqliteConnection } from '../../../packages/holdfast/src/database/sqlite/connection.ts';
 import { runStatement } from '../../../packages/holdfast/src/database/sqlite/job-statements.ts';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/jobs/calls.ts';
 import { prepareJobs } from '../../../packages/holdfast/src/jobs/enqueue.ts';
@@ -36,7 +36,7 @@ beforeAll(interceptStatements);
 describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
   const openScene = useServer(startPostgresShop);
 
-  test('hides no other key, whether its jobs are older or newer', async () => {
+  test("doesn't keep jobs with other ordering keys from starting, whether they're older or newer", async () => {
     const scene = await openScene();
     const { holdfast, own } = scene;
     const jobs = holdfast.defineJob(JOB);
@@ -60,7 +60,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
     expect(holders).toEqual([true, true]);
   });
 
-  test('is cancelled completely, even if that takes several pages', async () => {
+  test('can be cancelled completely, even if it spans several pages', async () => {
     const jobs = (await openScene()).holdfast.defineJob(JOB);
     const ids = range(BATCH_ROWS + 20);
     await jobs.enqueueMany([
@@ -77,7 +77,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
     const analyze = () => pool.query('analyze holdfast_guard.jobs');
     const countBuffers: Meter = async (statements, send) => {
       const explain = `explain (analyze, buffers, format json) select ${runCall(statements, { role: 'none' }).sql}`;
-      // The first run fills the connection's caches.
+      // The statement runs twice, because the first run only warms the connection's caches.
       const once = `begin; ${explain}; rollback;`;
       const results = [await pool.query(once + once)].flat();
       const [{ Plan }] = results.at(-2)!.rows[0]['QUERY PLAN'];
@@ -137,7 +137,8 @@ describe('a long backlog on SQLite', SLOW, () => {
     const scene = await openScene();
     const database = new Database(scene.server.url);
     onTestFinished(() => void database.close());
-    // SQLite doesn't count its reads, so this counts the steps of the plan that would go through a whole backlog.
+    // SQLite doesn't report how many rows it reads, so count the query plan steps that would scan
+    // or sort the whole backlog instead.
     const countScans: Meter = async (statements, send) => {
       let scans = 0;
       const explain = (sql: string) => {
@@ -148,7 +149,7 @@ describe('a long backlog on SQLite', SLOW, () => {
         return sql.includes('max(ticket)') ? [[0]] : [];
       };
       for (const statement of statements.filter(({ kind }) => kind !== 'time'))
-        runStatement({ query: explain, run: explain } as unknown as Connection, statement);
+        runStatement({ query: explain, run: explain } as unknown as SqliteConnection, statement);
       await send();
       return scans;
     };
@@ -180,7 +181,10 @@ function toMeter(countReads: () => Promise<number>): Meter {
   };
 }
 
-/** Stores this many queued, delayed, and finished jobs, as if a dispatcher had already seen them. */
+/**
+ * Stores `count` jobs each in the queued, delayed, and completed states, as if a dispatcher had
+ * already seen them.
+ */
 async function addBacklog({ own: { tables } }: Scene, count: number): Promise<void> {
   const kinds: [string, EnqueueOptions, JobChange][] = [
     ['queued', BUSY, {}],
@@ -196,11 +200,14 @@ async function addBacklog({ own: { tables } }: Scene, count: number): Promise<vo
   }
 }
 
-/** Takes jobs through every step of the dispatcher, and expects each request to stay within `readsMax`. */
+/**
+ * Runs jobs through every step of the dispatcher, and checks that no request reads more than
+ * `readsMax`.
+ */
 async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number): Promise<void> {
   const worker = await scene.open();
   const costly: string[] = [];
-  // The counters belong to the whole server, so requests take turns.
+  // The read counters are server-wide, so only one request can be measured at a time.
   let turn: Promise<unknown> = Promise.resolve();
   worker.intercept = (text, send) => {
     if (!text.includes('"table":"jobs"') && !text.includes('"ticket"')) return send();
@@ -236,7 +243,7 @@ async function expectCheapRequests(scene: Scene, meter: Meter, readsMax: number)
   }
   const snoozedId = await snoozed.promise;
   await worker.holdfast.close();
-  // This frees the key for the next measurement.
+  // Cancel the snoozed job so that its ordering key is free for the next measurement.
   await scene.holdfast.jobs.cancel(JOB, snoozedId);
   expect(costly).toEqual([]);
 }

@@ -101,8 +101,8 @@ async function canResume(from: Backend, to: Backend, wanted: Status): Promise<bo
     }
   }
   const unmatched = new Map<string, StoredRecord>();
-  for await (const record of lastingRecords(to)) unmatched.set(record.key, record);
-  for await (const { key, value, version } of lastingRecords(from)) {
+  for await (const record of persistentRecords(to)) unmatched.set(record.key, record);
+  for await (const { key, value, version } of persistentRecords(from)) {
     const found = unmatched.get(key);
     if (found && (found.value === value || found.version < version)) unmatched.delete(key);
   }
@@ -137,7 +137,7 @@ async function continueTokens(to: Backend, source: Status): Promise<void> {
 async function copyRecords(from: Backend, to: Backend): Promise<number> {
   const { id: session } = await to.open(SESSION);
   let [number, count] = [0, 0];
-  for await (const changes of toWrites(lastingRecords(from))) {
+  for await (const changes of toWrites(persistentRecords(from))) {
     await to.renew(session);
     await apply(
       to,
@@ -150,7 +150,7 @@ async function copyRecords(from: Backend, to: Backend): Promise<number> {
   return count;
 }
 
-async function* lastingRecords(backend: Backend): AsyncGenerator<StoredRecord> {
+async function* persistentRecords(backend: Backend): AsyncGenerator<StoredRecord> {
   for await (const page of readPages((query) => backend.records(query), '')) {
     for (const record of page) {
       // Other etcd clients may have stored binary values.
@@ -260,7 +260,7 @@ async function apply(
  */
 async function isUnchanged(from: Backend, before: Status, records: number): Promise<boolean> {
   let count = 0;
-  for await (const _ of lastingRecords(from)) count++;
+  for await (const _ of persistentRecords(from)) count++;
   const { epoch, lastToken } = await from.status();
   return count === records && epoch === before.epoch && lastToken === before.lastToken;
 }

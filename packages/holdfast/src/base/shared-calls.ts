@@ -1,14 +1,14 @@
 /** Lets concurrent callers share one call, which is aborted once they've all given up. */
 import { abortable } from './abort.ts';
 
-interface Call<T> {
+interface SharedCall<T> {
   readonly result: Promise<T>;
   readonly controller: AbortController;
   callers: number;
 }
 
 export class SharedCalls<T> {
-  readonly #calls = new Map<string, Call<T>>();
+  readonly #calls = new Map<string, SharedCall<T>>();
 
   async join(
     key: string,

@@ -53,7 +53,7 @@ export function createHandle(
     return stored instanceof Map ? finish(stored) : stored.then(finish);
   }
 
-  async function enqueueAlone(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
+  async function enqueueWithoutTx(jobs: JobList, options: CallOptions): Promise<EnqueueManyResult> {
     const limits = parseLimits(options, { tx: true });
     host.ensureNoImplicitTransaction();
     host.ensureNoOwnImplicitTransaction();
@@ -78,7 +78,7 @@ export function createHandle(
     if (!isAlone && isSynchronous)
       return toResult(enqueueWithin(...toArguments()) as EnqueueManyResult) as never;
     const store = async () =>
-      toResult(await (isAlone ? enqueueAlone : enqueueWithin)(...toArguments()));
+      toResult(await (isAlone ? enqueueWithoutTx : enqueueWithin)(...toArguments()));
     return store();
   }
 

@@ -17,17 +17,17 @@ test('gives a free place to the task that has waited longest', async () => {
 test("a task that's aborted while waiting never starts or takes a slot", async () => {
   const limit = new ConcurrencyLimit(1);
   const controller = new AbortController();
-  let hasBegun = false;
+  let hasStarted = false;
   void limit.enter();
   const waiting = limit.run(async () => {
-    hasBegun = true;
+    hasStarted = true;
   }, controller.signal);
 
   controller.abort();
   await expect(waiting).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
   limit.leave();
 
-  expect({ hasBegun, isIdle: limit.isIdle }).toEqual({ hasBegun: false, isIdle: true });
+  expect({ hasStarted, isIdle: limit.isIdle }).toEqual({ hasStarted: false, isIdle: true });
 });
 
 test("a wait that's cancelled before it starts doesn't take a slot", async () => {

@@ -91,8 +91,8 @@ export function stepsSql(schema: Schema, installation: Installation = {}): strin
   return `do $steps$
 declare
   usual_path text := pg_catalog.current_setting('search_path');
-  usual_role text := pg_catalog.current_setting('role');
-  usual_wait text := pg_catalog.current_setting('lock_timeout');
+  saved_role text := pg_catalog.current_setting('role');
+  saved_timeout text := pg_catalog.current_setting('lock_timeout');
   owner text := coalesce(${installation.ownerSql ?? 'null'}, current_user::text);
   applied integer := 0;
   breaking integer := 0;
@@ -122,7 +122,7 @@ ${steps.map((_, at) => stepSql(schema, at + 1)).join('\n')}
     ${installation.rightsSql ?? 'null;'}
   end if;
   -- Restore the settings, because the caller may have more to do in this transaction.
-  perform set_config('role', usual_role, true), set_config('lock_timeout', usual_wait, true),
+  perform set_config('role', saved_role, true), set_config('lock_timeout', saved_timeout, true),
     set_config('search_path', usual_path, true);
 exception when deadlock_detected then
   raise lock_not_available using message = sqlerrm;

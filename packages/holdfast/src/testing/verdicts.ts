@@ -19,7 +19,7 @@ export interface CallNumbers {
  * Dropping an item breaks the stream.
  * @beta
  */
-export type Call = Message & CallNumbers;
+export type BackendCall = Message & CallNumbers;
 
 /** The fault to inject into a call. @beta */
 export type Verdict =
@@ -42,7 +42,7 @@ export type Verdict =
   | { readonly kind: 'fail'; readonly error: HoldfastError };
 
 /** Chooses the fault to inject into a call. Return `undefined` to leave the call alone. @beta */
-export type Rule<C = Call> = (call: C, random: Random) => Verdict | undefined;
+export type Rule<C = BackendCall> = (call: C, random: Random) => Verdict | undefined;
 
 export const pass: Verdict = { kind: 'pass' };
 

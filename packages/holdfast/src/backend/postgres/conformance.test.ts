@@ -12,7 +12,7 @@ const fillSql = (schema: string): string => `
 
 /** Sends every batch to the general path. */
 const withoutShortPathSql = (schema: string): string => `
-  create or replace function ${schema}.apply_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
+  create or replace function ${schema}.apply_plain(session_id text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
   returns ${schema}.plain_outcome language sql as 'select null::${schema}.plain_outcome'`;
 
 const close = async (backends: readonly Backend[] = []): Promise<void> =>

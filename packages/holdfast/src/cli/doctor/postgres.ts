@@ -29,7 +29,7 @@ interface MarkRow {
 }
 
 /** The part of a `pg` client that these checks use. */
-interface Connection {
+interface PgClient {
   /** Runs several statements and returns one result for each. */
   query(sql: string): Promise<{ readonly rows: unknown[] }[]>;
   /**
@@ -48,7 +48,7 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
   // query fails too.
   client.on('error', () => {});
   try {
-    return await checkConnection(client as unknown as Connection, grant);
+    return await checkConnection(client as unknown as PgClient, grant);
   } finally {
     client.release();
     await pool.end();
@@ -56,12 +56,12 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
 }
 
 /** Both statements go in one message, so they share a transaction and leave no setting behind on a pooler's connection. */
-async function read<Row>(connection: Connection, select: string): Promise<Row[]> {
+async function read<Row>(connection: PgClient, select: string): Promise<Row[]> {
   const results = await connection.query(`${PIN_SEARCH_PATH}; ${select}`);
   return results.at(-1)!.rows as Row[];
 }
 
-async function checkConnection(connection: Connection, grant: FreshGrant): Promise<Finding[]> {
+async function checkConnection(connection: PgClient, grant: FreshGrant): Promise<Finding[]> {
   const beforeMs = systemClock.wall();
   const about = (await read<About>(connection, ABOUT))[0]!;
   const reading = { beforeMs, serverMs: Number(about.ms), afterMs: systemClock.wall() };
@@ -85,7 +85,7 @@ function checkPooler(isDirect: boolean): Finding {
   return warning('pooler', text, advice);
 }
 
-async function checkGuardTables(connection: Connection, grant: FreshGrant): Promise<Finding> {
+async function checkGuardTables(connection: PgClient, grant: FreshGrant): Promise<Finding> {
   try {
     const rows = await read<MarkRow>(connection, MARKS);
     const known = rows.map(({ token, backendId }) => ({

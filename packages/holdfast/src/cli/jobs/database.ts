@@ -8,7 +8,7 @@ import { createJobService } from '../../database/tables/host.ts';
 import type { JobService } from '../../jobs/service.ts';
 import { describeCause, HoldfastError } from '../../model/errors.ts';
 import type { JobOperations } from '../../model/job-operations.ts';
-import { type Connection, connectTo } from './drivers.ts';
+import { type CliConnection, connectTo } from './drivers.ts';
 
 const CLOSE_MS = 2_000;
 
@@ -16,7 +16,7 @@ export class CommandDatabase {
   readonly #url: string;
   readonly #namespace: string;
   #opening: Promise<JobOperations | undefined> | undefined;
-  #connection: Connection | undefined;
+  #connection: CliConnection | undefined;
   #service: JobService<unknown> | undefined;
   #isClosed = false;
 

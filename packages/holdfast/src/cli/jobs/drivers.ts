@@ -14,7 +14,7 @@ import { importPeer } from '../../peer.ts';
  * A database connection whose sockets time out or are unreferenced, so an unresponsive server can't
  * keep the process alive.
  */
-export interface Connection {
+export interface CliConnection {
   /** Returns `undefined` if the database doesn't have the guard's tables. */
   findDialect(): Promise<DialectSource | undefined>;
   close(): Promise<unknown>;
@@ -24,13 +24,13 @@ const RESPONSE_MS_MAX = 10_000;
 const POOL_SIZE = 3;
 
 /** Assumes that `findDatabaseUrl` has already validated the URL's scheme. */
-export function connectTo(url: string): Promise<Connection> {
+export function connectTo(url: string): Promise<CliConnection> {
   if (/^postgres/i.test(url)) return connectPostgres(url);
   if (/^mysql/i.test(url)) return connectMysql(url);
   return /^mongodb/i.test(url) ? connectMongo(url) : connectSqlite(url);
 }
 
-async function connectPostgres(connectionString: string): Promise<Connection> {
+async function connectPostgres(connectionString: string): Promise<CliConnection> {
   const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres:// URLs');
   const { chooseDriver } = await import('../../database/postgres/clients/index.ts');
   const { postgresSource } = await import('../../database/postgres/dialect.ts');
@@ -51,7 +51,7 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
   };
 }
 
-async function connectMysql(uri: string): Promise<Connection> {
+async function connectMysql(uri: string): Promise<CliConnection> {
   const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql:// URLs');
   const { chooseDriver } = await import('../../database/mysql/clients/index.ts');
   const { openAdapter } = await import('../../database/mysql/holdfast.ts');
@@ -74,7 +74,7 @@ async function connectMysql(uri: string): Promise<Connection> {
   };
 }
 
-async function connectMongo(url: string): Promise<Connection> {
+async function connectMongo(url: string): Promise<CliConnection> {
   const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb:// URLs');
   const { chooseDriver, MARKS } = await import('../../database/mongodb/clients.ts');
   const { mongoAdapter } = await import('../../database/mongodb/adapter.ts');
@@ -94,7 +94,7 @@ async function connectMongo(url: string): Promise<Connection> {
   };
 }
 
-async function connectSqlite(url: string): Promise<Connection> {
+async function connectSqlite(url: string): Promise<CliConnection> {
   const path = url.replace(/^sqlite:(\/\/)?/i, '');
   if (!existsSync(path)) throw new HoldfastError('not-found', "The file doesn't exist.");
   const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');

@@ -38,6 +38,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     locks.election('x').lead(() => {}, { valeu: 'a' } as never),
   'a close with a mistyped option': async () => locks.close({ drian: '5s' } as never),
   'a lock that would contain other primitives': async () => locks.tryAcquire('x.holdfast'),
+  'tryAcquire with onWait': () => locks.tryAcquire('x', { onWait() {} } as never),
   'tryAcquire with a waitTimeout': () => locks.tryAcquire('x', { waitTimeout: '5s' } as never),
   'a candidate with a mistyped option': () => locks.election('x').campaign({ valeu: 'a' } as never),
   'a read with a mistyped option': () => locks.cell('x').get({ timeout: 100 } as never),

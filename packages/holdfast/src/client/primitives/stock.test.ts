@@ -16,7 +16,7 @@ import {
   type InstalledFault,
   onMethod,
 } from '../../testing/index.ts';
-import { type Call, onCall } from '../../testing/verdicts.ts';
+import { type BackendCall, onCall } from '../../testing/verdicts.ts';
 import { LockClient } from '../client.ts';
 import { Share } from '../offline/share.ts';
 import type { Stock } from './stock.ts';
@@ -181,7 +181,7 @@ describe('units return to the stock after a call without a response', () => {
     const [seats, others] = world.processes.map(({ client }) => client.stock('seats'));
     const outage = await loseShare(seats!);
     let isCut = false;
-    const isReturn = ({ method, request }: Call): boolean =>
+    const isReturn = ({ method, request }: BackendCall): boolean =>
       method === 'apply' && JSON.stringify(request).includes('"value":null');
     const second = network.inject((call) => {
       isCut ||= isReturn(call);

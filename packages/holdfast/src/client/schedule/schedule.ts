@@ -85,7 +85,7 @@ export const STOP_MS = 10_000;
 const ATTEMPTS_MAX = 10;
 const RETRY_MS = 1_000;
 /** If the lock is busy this many times in a row without a run in progress, something else must be using its name. */
-const BLOCKED_TRIES = 10;
+const BLOCKED_ATTEMPTS = 10;
 /** Timers are monotonic, so a long sleep has to check whether the wall clock was set. */
 const CLOCK_CHECK_MS = 30_000;
 
@@ -106,7 +106,7 @@ export class Schedule {
   #handledMs = 0;
   /** Whether the record has had this replica's expression. If it has another one after that, a newer replica wrote it. */
   #isRegistered = false;
-  #blockedTries = 0;
+  #blockedAttempts = 0;
   #lastProblem: string | undefined;
 
   /** @internal */
@@ -191,9 +191,9 @@ export class Schedule {
     if (!isRunning && (record.nextMs ?? Infinity) > nowMs) return await this.#sleep(record, nowMs);
 
     const { ran } = await this.#lock.tryRun((grant) => this.#runIfDue(grant));
-    this.#blockedTries = ran || isRunning ? 0 : this.#blockedTries + 1;
+    this.#blockedAttempts = ran || isRunning ? 0 : this.#blockedAttempts + 1;
     if (ran) return;
-    if (this.#blockedTries === BLOCKED_TRIES)
+    if (this.#blockedAttempts === BLOCKED_ATTEMPTS)
       this.#log(
         'error',
         "can't start a run, because another lock or election is using its name. Rename one of them.",

@@ -5,7 +5,7 @@
  */
 
 import { LIMITS, type OpenedSession, type Operation, type Result } from '../../backend/contract.ts';
-import { lastingController, onAbort } from '../../base/abort.ts';
+import { createSharedController, onAbort } from '../../base/abort.ts';
 import { type Link, LinkedList } from '../../base/collections/linked-list.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { SessionContext } from './context.ts';
@@ -37,7 +37,7 @@ export class Batches {
   readonly #session: Pick<OpenedSession, 'id' | 'ttlMs'>;
   readonly #onFailure: (error: HoldfastError) => void;
   readonly #unsent = new LinkedList<Entry>();
-  readonly #abandoned = lastingController();
+  readonly #abandoned = createSharedController();
   #number = 0;
   #sending: Promise<void> | undefined;
   #stopped: HoldfastError | undefined;

@@ -2,7 +2,7 @@
 import { clampWait } from '../../guard/contract.ts';
 import type { Database } from '../database.ts';
 import type { Limits, Texts } from '../dialect.ts';
-import { notBegunError } from '../errors.ts';
+import { beginTimeoutError } from '../errors.ts';
 import { transactInternally } from '../transact.ts';
 import { WAIT_MS } from '../transaction.ts';
 
@@ -15,7 +15,7 @@ export function runStatements<T>(
   return transactInternally(database, { waitMs, signal }, (open) => {
     // There's no user callback here, so the timeout can cover all of the statements.
     const timeOut = (): void => {
-      if (open.phase !== 'committing') open.abort(notBegunError());
+      if (open.phase !== 'committing') open.abort(beginTimeoutError());
     };
     open.onEnd(clock.wakeAt(clock.now() + clampWait(waitMs ?? WAIT_MS), timeOut));
     open.abortOn(signal);

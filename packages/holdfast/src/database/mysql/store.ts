@@ -6,7 +6,7 @@ import type { Run, Store } from '../../jobs/store/contract.ts';
 import { endedError } from '../errors.ts';
 import { holdConnection } from '../tables/hold-connection.ts';
 import { joinTransaction } from './adopted.ts';
-import type { Connection, Query, Server } from './driver.ts';
+import type { MysqlConnection, Query, Server } from './driver.ts';
 import { databaseError } from './errors.ts';
 import { ROW_WAIT_SECONDS, runStatement } from './job-statements.ts';
 import { restoreSql, saveSql, selectValue } from './sql.ts';
@@ -62,13 +62,16 @@ export function mysqlStore(
  * `end`.
  */
 class Session {
-  readonly #connection: Pick<Connection, 'query' | 'destroy'>;
+  readonly #connection: Pick<MysqlConnection, 'query' | 'destroy'>;
   readonly #isolationSetting: string;
   readonly #settings: Readonly<Record<string, string | number>>;
   #state: 'unused' | 'ready' | 'running' | 'broken' = 'unused';
   #hasEnded = false;
 
-  constructor({ isolationSetting }: Server, connection: Pick<Connection, 'query' | 'destroy'>) {
+  constructor(
+    { isolationSetting }: Server,
+    connection: Pick<MysqlConnection, 'query' | 'destroy'>,
+  ) {
     this.#connection = connection;
     this.#isolationSetting = isolationSetting;
     this.#settings = {

@@ -106,7 +106,7 @@ export class StatementGate implements TransactionDriver {
    * another statement.
    */
   #keepAliveDueMs: number | undefined;
-  #hasLibraryBegun = false;
+  #hasLibraryStarted = false;
 
   constructor(driver: Driver, transaction: Transaction, script: Script) {
     this.driver = driver;
@@ -118,8 +118,8 @@ export class StatementGate implements TransactionDriver {
    * Whether `isLibraryControl` has seen the library's `begin`. If so, we know that its other
    * statements will pass through us too.
    */
-  get hasLibraryBegun(): boolean {
-    return this.#hasLibraryBegun;
+  get hasLibraryStarted(): boolean {
+    return this.#hasLibraryStarted;
   }
 
   /** The open connection. Only available while the transaction's body is running. */
@@ -162,7 +162,7 @@ export class StatementGate implements TransactionDriver {
     // A late query from the callback that merely has a `commit` somewhere in it must be rejected,
     // not skipped.
     if (!control || !String(text).trimStart().startsWith(control)) return false;
-    this.#hasLibraryBegun = true;
+    this.#hasLibraryStarted = true;
     return true;
   }
 

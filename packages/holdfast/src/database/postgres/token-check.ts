@@ -63,7 +63,7 @@ function listCalls(
   };
   const isWriter = !isReader && rule !== 'fence';
   return [
-    callByName('make_way', { ...position, is_reader: isReader, grace_ms: graceMs }),
+    callByName('evict_older_holders', { ...position, is_reader: isReader, grace_ms: graceMs }),
     callByName('evict_follower', { ...position, grace_ms: graceMs }),
     ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
     idleMs === undefined

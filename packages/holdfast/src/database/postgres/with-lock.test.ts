@@ -184,15 +184,15 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 
   it("stops sending statements after its lock is broken, and doesn't hold up the next holder", async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
-    const hasBegun = Promise.withResolvers<void>();
+    const hasStarted = Promise.withResolvers<void>();
     const loop = async (tx: pg.PoolClient): Promise<void> => {
-      hasBegun.resolve();
+      hasStarted.resolve();
       for (;;) await tx.query('select pg_sleep(0.02)');
     };
     const broken = expect(holdfast.withLock('a', loop, way)).rejects.toMatchObject({
       outcome: 'rejected',
     });
-    await hasBegun.promise;
+    await hasStarted.promise;
     expect(await locks.forceRelease('a', { reason: 'test' })).toBe(true);
     await next.withLock('a', insertAnn, { waitTimeout: '5s' });
     await broken;
@@ -279,13 +279,13 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   it('gives up after `waitTimeout`, behind this or another process', async () => {
     const [{ holdfast }, { holdfast: other }] = await Promise.all([openProcess(), openProcess()]);
     const mayEnd = Promise.withResolvers<void>();
-    const hasBegun = Promise.withResolvers<void>();
+    const hasStarted = Promise.withResolvers<void>();
     const holding = holdfast.withLock(
       'a',
-      () => Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
+      () => Promise.resolve(hasStarted.resolve()).then(() => mayEnd.promise),
       way,
     );
-    await hasBegun.promise;
+    await hasStarted.promise;
     for (const guard of [holdfast, other]) {
       for (const waitTimeout of [0, '50ms', '400ms']) {
         const late = guard.withLock('a', insertAnn, { waitTimeout });

@@ -11,7 +11,7 @@ import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import type { CallbackHooks } from '../callback-hooks.ts';
 import { TABLES } from '../tables/layout.ts';
-import { Connection, isBusy, isDatabase, type SqliteDatabase } from './connection.ts';
+import { isBusy, isDatabase, SqliteConnection, type SqliteDatabase } from './connection.ts';
 import { Handle } from './handle.ts';
 import { createTableSql, runStatement } from './job-statements.ts';
 import { OwnConnection } from './own-connection.ts';
@@ -31,7 +31,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   readonly checkCallback: (callback: unknown) => void = ensureNotAsync;
   readonly store: Store;
   readonly #connection: OwnConnection;
-  readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
+  readonly #open = new WeakMap<D, { connection: SqliteConnection; ensureOpen(): void }>();
   #isReadOnly = false;
 
   /** Without a `schema`, the adapter creates nothing. */
@@ -114,13 +114,13 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     this.#connection.close();
   }
 
-  #use(tx: D): Connection {
+  #use(tx: D): SqliteConnection {
     const { connection, ensureOpen } = this.#open.get(tx)!;
     ensureOpen();
     return connection;
   }
 
-  #join(tx: unknown): Connection {
+  #join(tx: unknown): SqliteConnection {
     const isOwn = this.#open.get(tx as D)?.connection === this.#connection;
     return isOwn ? this.#use(tx as D) : this.#lockWithin(tx);
   }
@@ -129,8 +129,8 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
    * Locks the file inside the application's own transaction. Throws `invalid-argument` if there's
    * no open transaction on the same file, and passes on driver errors.
    */
-  #lockWithin(own: unknown): Connection {
-    const connection = isDatabase(own) ? new Connection(own) : undefined;
+  #lockWithin(own: unknown): SqliteConnection {
+    const connection = isDatabase(own) ? new SqliteConnection(own) : undefined;
     if (!connection?.isInTransaction || connection.findFile() !== this.#connection.findFile()) {
       throw invalidArgument(
         '`tx` must be a connection to the same SQLite file with an open transaction. Run `begin immediate` first.',
@@ -168,7 +168,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   }
 }
 
-function commit(connection: Connection): void {
+function commit(connection: SqliteConnection): void {
   ensureTransaction(connection);
   try {
     connection.database.exec('commit');
@@ -193,7 +193,7 @@ function unlessBusy<T>(takeLock: () => T): T {
   }
 }
 
-function ensureTransaction({ isInTransaction }: Connection): void {
+function ensureTransaction({ isInTransaction }: SqliteConnection): void {
   if (isInTransaction) return;
   throw invalidArgument(
     'SQLite rolled back the transaction after a statement failed, as `insert or rollback` does. Let that error propagate instead of catching it.',

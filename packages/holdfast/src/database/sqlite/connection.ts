@@ -41,7 +41,7 @@ export function isDuplicate(error: unknown): boolean {
   return code === 'SQLITE_CONSTRAINT_UNIQUE' || errcode === SQLITE_CONSTRAINT_UNIQUE;
 }
 
-export class Connection {
+export class SqliteConnection {
   readonly database: SqliteDatabase;
   readonly #statements = new Map<string, Statement>();
 

@@ -4,7 +4,7 @@ import type { Statement, Target, Where } from '../../jobs/store/statements.ts';
 import { chooseIndex, listIndexes, tableName } from '../tables/layout.ts';
 import { type SqlSyntax, TableSql } from '../tables/sql.ts';
 import { parseRow, parseTime, timeLiteral } from '../tables/sql-values.ts';
-import type { Connection } from './connection.ts';
+import type { SqliteConnection } from './connection.ts';
 
 const SYNTAX: SqlSyntax = {
   quote: (column) => column,
@@ -51,7 +51,7 @@ export function createTableSql(table: Table): string {
   ].join(';');
 }
 
-export function runStatement(connection: Connection, statement: Statement): unknown {
+export function runStatement(connection: SqliteConnection, statement: Statement): unknown {
   switch (statement.kind) {
     case 'time':
       return parseTime(connection.query(`select strftime('%Y-%m-%d %H:%M:%f', 'now')`)[0]![0]!);
@@ -72,7 +72,7 @@ export function runStatement(connection: Connection, statement: Statement): unkn
 }
 
 function runOnTable(
-  connection: Connection,
+  connection: SqliteConnection,
   statement: Extract<Statement, { table: Table }>,
 ): unknown {
   const table = `main.${tableName(statement.table)}`;

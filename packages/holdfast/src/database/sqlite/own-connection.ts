@@ -1,11 +1,11 @@
 /**
  * The connection that the guard owns. Guarded transactions and job statements take turns using it.
  */
-import { Connection, type SqliteDatabase } from './connection.ts';
+import { SqliteConnection, type SqliteDatabase } from './connection.ts';
 import { Pace } from './pace.ts';
 import { applySettings } from './settings.ts';
 
-export class OwnConnection extends Connection {
+export class OwnConnection extends SqliteConnection {
   readonly pace: Pace;
   readonly #schema: string | undefined;
   #isSetUp = false;

@@ -1,12 +1,12 @@
 /** The settings that the guard needs on its connection. */
 import { HoldfastError } from '../../model/errors.ts';
-import type { Connection } from './connection.ts';
+import type { SqliteConnection } from './connection.ts';
 
 /**
  * Throws `unsupported` if the journal mode or locking mode is unsafe. This must run outside a
  * transaction, and it fails if the file is busy.
  */
-export function applySettings(connection: Connection): void {
+export function applySettings(connection: SqliteConnection): void {
   // SQLite's own wait for a lock would block the event loop.
   connection.database.exec('pragma busy_timeout = 0');
   // Without a write-ahead log, `synchronous = full` doesn't sync the journal's deletion, so a crash

@@ -8,7 +8,7 @@ import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import { adapterError } from '../adapter/connection.ts';
-import { type Connection, isBusy, isDuplicate } from './connection.ts';
+import { isBusy, isDuplicate, type SqliteConnection } from './connection.ts';
 import { runStatement } from './job-statements.ts';
 import type { OwnConnection } from './own-connection.ts';
 import { nextTurn } from './pace.ts';
@@ -19,7 +19,7 @@ const RENEWAL_POLL_MS = 2;
 const WRITES: readonly Statement['kind'][] = ['insert', 'put', 'update', 'delete'];
 
 /** `join` returns the connection of an open transaction. */
-export function sqliteStore(own: OwnConnection, join: (tx: unknown) => Connection): Store {
+export function sqliteStore(own: OwnConnection, join: (tx: unknown) => SqliteConnection): Store {
   return {
     isSynchronous: true,
     borrow(use) {

@@ -246,7 +246,7 @@ describe('operations in several processes', () => {
     expect(await answerOf(other)).toBe('in');
     const turnstile = new Turnstile(marks, { kind: grant.kind, drain: 0, abortTimeout: 0 });
     const second = await turnstile.enter({ ...grant, token: 34 }, 'r', 'fence');
-    (await turnstile.enterLocks({ ...grant, token: 35 })).leave();
+    (await turnstile.acceptLocks({ ...grant, token: 35 })).leave();
     second.ensure();
     second.leave();
     await expect(turnstile.enter(grant, 'r')).rejects.toThrow('only allows reading');

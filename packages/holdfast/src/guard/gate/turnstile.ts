@@ -112,7 +112,7 @@ export class Turnstile {
    * Like `enter`, for an operation whose resource is unknown. Fences every resource under the
    * grant's locks.
    */
-  enterLocks(presented: PresentedGrant): Promise<Acceptance> {
+  acceptLocks(presented: PresentedGrant): Promise<Acceptance> {
     return this.#enter(
       () => this.verifier.verify(presented, { coversAllResources: true }),
       'fence',

@@ -52,7 +52,7 @@ const OVERRIDES = new Set([
  * `X-Original-URL`. Gunicorn even reads `SCRIPT_NAME` and `PATH_INFO` from headers with those
  * names. Like nginx, the proxy drops any header with an unusual name.
  */
-const USUAL_NAME = /^[a-z0-9-]+$/;
+const PLAIN_NAME = /^[a-z0-9-]+$/;
 
 /** `Connection` can't remove these headers, because a message can't be parsed without them. */
 const ESSENTIAL = new Set(['content-length', 'host']);
@@ -107,7 +107,7 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
   }
   const headers = endToEndHeaders(request);
   for (const name of Object.keys(headers)) {
-    if (OVERRIDES.has(name) || !USUAL_NAME.test(name)) delete headers[name];
+    if (OVERRIDES.has(name) || !PLAIN_NAME.test(name)) delete headers[name];
   }
   const { method = '', headers: received, httpVersion } = request;
   if (httpVersion === '1.1' && received.host === undefined) {

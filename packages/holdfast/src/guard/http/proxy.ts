@@ -218,7 +218,7 @@ function accept(service: Service, request: IncomingMessage): Promise<Acceptance>
   if (target) return acceptRequest(turnstile, request, target);
   const grant = request.headers[TOKEN_HEADER];
   if (!grant) return undefined;
-  if (!/^\d+$/.test(`${grant}`)) return turnstile.enterLocks(grant);
+  if (!/^\d+$/.test(`${grant}`)) return turnstile.acceptLocks(grant);
   // A bare token doesn't say which lock it's for, so derive that from the path.
   const resource = reporting(service, request, () => routes.resourceAt(request.url ?? '/'));
   return acceptRequest(turnstile, request, { resource });

@@ -30,7 +30,7 @@ interface Effect {
   readonly keys?: readonly RedisWord[];
 }
 
-interface Call extends Effect {
+interface ScriptCall extends Effect {
   readonly access: Access;
   readonly run?: Run | undefined;
 }
@@ -147,7 +147,7 @@ export class RedisMarks {
   #checkToken(
     grant: VerifiedGrant,
     marks: readonly VerifiedGrant[],
-    { access, run, commands = [], keys = [] }: Call,
+    { access, run, commands = [], keys = [] }: ScriptCall,
   ): Promise<readonly unknown[]> {
     const hasGuardKeys = !this.#isCluster || marks.length === 0;
     const call = {

@@ -6,7 +6,7 @@ import { EventEmitter } from 'node:events';
 import { hostname } from 'node:os';
 import { isTransient, LIMITS } from '../../backend/contract.ts';
 import { open, type RedisOptions, URL_OPTIONS } from '../../backend/redis/open.ts';
-import { abortable, lastingController } from '../../base/abort.ts';
+import { abortable, createSharedController } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import {
@@ -154,7 +154,7 @@ export class Redlock extends EventEmitter {
   readonly #isChangingOver: boolean;
   readonly #backendOptions: RedisOptions;
   readonly #requests = new Requests(systemClock, systemRandom, () => {});
-  readonly #closed = lastingController();
+  readonly #closed = createSharedController();
   readonly #silence = new SilenceLimit(backgroundClock, this.#requests, this.#closed.signal);
   readonly #success: Promise<ExecutionStats>;
   /**

@@ -3,7 +3,7 @@
  * while. That way, a request doesn't fail just because it's queued behind many others, and requests
  * don't need their own timers or signals.
  */
-import { lastingController, onAbort } from '../../base/abort.ts';
+import { createSharedController, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { RESPONSE_MS_MAX, type Requests } from '../../client/session/requests.ts';
 
@@ -16,7 +16,7 @@ const CHECK_MS = 250;
 export class SilenceLimit {
   readonly #clock: Clock;
   readonly #requests: Requests;
-  #controller = lastingController();
+  #controller = createSharedController();
   #open = 0;
   #silentMs = 0;
   #hasTimer = false;
@@ -49,7 +49,7 @@ export class SilenceLimit {
     if (!this.#hasTimer) return;
     if (this.#silentMs >= RESPONSE_MS_MAX) {
       const overdue = this.#controller;
-      this.#controller = lastingController();
+      this.#controller = createSharedController();
       this.#silentMs = 0;
       overdue.abort(this.#requests.timeoutError(RESPONSE_MS_MAX));
     }

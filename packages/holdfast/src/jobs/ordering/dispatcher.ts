@@ -37,7 +37,7 @@ type JobInLine = Pick<JobRow, (typeof IN_LINE)[number]>;
 const FLAGGED = ['key', 'ordering_hash', 'state'] as const;
 const IN_LINE = [...FLAGGED, 'due_at', 'updated_at', 'has_key', 'ticket', 'position'] as const;
 /** After this many attempts, we leave the flags claimed, so they become due again later. */
-const GRANT_TRIES_MAX = 3;
+const GRANT_ATTEMPTS_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */
 const RELEASE_EVERY_MS_MIN = 20;
 
@@ -153,7 +153,7 @@ export class Dispatcher {
   ): Promise<readonly string[]> {
     const unsettled: string[] = [];
     let left = hashes;
-    for (let tries = 0; tries < GRANT_TRIES_MAX; tries++) {
+    for (let tries = 0; tries < GRANT_ATTEMPTS_MAX; tries++) {
       const found = await this.#findNext(left, this.#tables.calendarNow());
       if (found === 'behind') {
         await this.#loops.delayed.runOnce();

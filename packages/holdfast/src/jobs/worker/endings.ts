@@ -80,8 +80,8 @@ export interface Subject {
   readonly row: TakenJob;
 }
 
-const CONFLICT_PAUSE_MS = 100;
-const CONFLICT_PAUSE_MS_MAX = 2_000;
+const CONFLICT_BACKOFF_MS = 100;
+const CONFLICT_BACKOFF_MS_MAX = 2_000;
 const FREE_CONFLICTS_MS = 60_000;
 
 /**
@@ -123,7 +123,7 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
       return { ...afterCrash(row), ...(row.error === null && describeFailure(ending.error)) };
     case 'conflict': {
       const pauseMs =
-        Math.min(row.attempts * CONFLICT_PAUSE_MS, CONFLICT_PAUSE_MS_MAX) * systemRandom.next();
+        Math.min(row.attempts * CONFLICT_BACKOFF_MS, CONFLICT_BACKOFF_MS_MAX) * systemRandom.next();
       return {
         ...afterHandOver(row),
         ...describeFailure(ending.error),

@@ -11,7 +11,7 @@ import { parseToken } from '../../model/token.ts';
 import { findSchedule, listSchedules, type ScheduleControl } from '../schedules.ts';
 import { readWithin } from '../stores.ts';
 import {
-  type Call,
+  type ConsoleCall,
   type ConsoleSource,
   mayChange,
   parseLimit,
@@ -107,18 +107,18 @@ function findRoute(method: string, path: string): Route {
   };
 }
 
-function requireSchedule({ stores, name }: Call): Promise<ScheduleControl> {
+function requireSchedule({ stores, name }: ConsoleCall): Promise<ScheduleControl> {
   return findSchedule(stores, name);
 }
 
-async function requireBackend({ stores }: Call): Promise<ClientContext> {
+async function requireBackend({ stores }: ConsoleCall): Promise<ClientContext> {
   const locks = await readWithin(stores, WAIT_MS, () => stores.findClient());
   if (locks) return locks.context;
   throw new HoldfastError('not-found', "This console isn't connected to a lock backend.");
 }
 
 async function askBackend<T>(
-  call: Call,
+  call: ConsoleCall,
   ask: (context: ClientContext, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const context = await requireBackend(call);
@@ -127,13 +127,13 @@ async function askBackend<T>(
   );
 }
 
-function checkLockName({ stores: { namespace }, name }: Call): string {
+function checkLockName({ stores: { namespace }, name }: ConsoleCall): string {
   if (name !== '' && name.startsWith(namespace)) return name;
   throw new HoldfastError('not-found', `That lock isn't in the namespace "${namespace}".`);
 }
 
 /** Streams the lock's holders, with one line of JSON per change. */
-function streamHolders(call: Call, { backend, clock }: ClientContext): Response {
+function streamHolders(call: ConsoleCall, { backend, clock }: ClientContext): Response {
   const name = checkLockName(call);
   const stop = abortAfter(inBackground(clock), STREAM_MS_MAX, undefined, call.signal);
   const states = backend.followHolders(name, stop.signal)[Symbol.asyncIterator]();

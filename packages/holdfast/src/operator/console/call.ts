@@ -12,7 +12,7 @@ export interface ConsoleSource {
   mayChange(request: Request): boolean | Promise<boolean>;
 }
 
-export interface Call {
+export interface ConsoleCall {
   readonly source: ConsoleSource;
   readonly request: Request;
   readonly stores: Stores;
@@ -22,19 +22,19 @@ export interface Call {
   readonly signal: AbortSignal;
 }
 
-export type Route<T = unknown> = (call: Call) => T | Promise<T>;
+export type Route<T = unknown> = (call: ConsoleCall) => T | Promise<T>;
 export type ReadRoutes<Responses> = { readonly [Name in keyof Responses]: Route<Responses[Name]> };
 
-export async function mayChange({ source, request }: Call): Promise<boolean> {
+export async function mayChange({ source, request }: ConsoleCall): Promise<boolean> {
   return (await source.mayChange(request)) === true;
 }
 
-export async function requirePermission(call: Call): Promise<void> {
+export async function requirePermission(call: ConsoleCall): Promise<void> {
   if (!(await mayChange(call)))
     throw new HoldfastError('permission-denied', "You don't have permission to do this.");
 }
 
 /** Returns the query's `limit`, but never more than `max`, which is also the default. */
-export function parseLimit({ query }: Call, max: number): number {
+export function parseLimit({ query }: ConsoleCall, max: number): number {
   return Math.min(Number(query.get('limit') ?? max), max);
 }

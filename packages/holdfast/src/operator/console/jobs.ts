@@ -24,7 +24,7 @@ import {
 } from '../repairs.ts';
 import { readWithin } from '../stores.ts';
 import {
-  type Call,
+  type ConsoleCall,
   parseLimit,
   type ReadRoutes,
   type Route,
@@ -40,7 +40,7 @@ import { queued } from './read-queue.ts';
  */
 const BODY_BYTES_MAX = 1 << 20;
 
-interface JobCall extends Call {
+interface JobCall extends ConsoleCall {
   readonly database: JobOperations;
   readonly id: string;
   readonly limits: DatabaseWaitOptions;
@@ -106,7 +106,7 @@ function toJobData(job: JobDetails): JobData {
   };
 }
 
-function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: Call) => Promise<T> {
+function withDatabase<T>(route: (call: JobCall) => Promise<T>): (call: ConsoleCall) => Promise<T> {
   return async (call) => {
     const { stores, query, signal } = call;
     const database = await readWithin(stores, WAIT_MS, () => stores.findDatabase());
@@ -151,14 +151,14 @@ function repairAll(repair: 'retry' | 'cancel'): Route {
   );
 }
 
-function parseConfirmation({ query }: Pick<Call, 'query'>): Confirmations {
+function parseConfirmation({ query }: Pick<ConsoleCall, 'query'>): Confirmations {
   return {
     includeOrdered: query.get('includeOrdered') === 'true',
     erasePayload: query.get('erasePayload') === 'true',
   };
 }
 
-function parseFilter({ name, query }: Call): JobFilter {
+function parseFilter({ name, query }: ConsoleCall): JobFilter {
   const parent = { name: query.get('parentName') ?? '', id: query.get('parentId') ?? '' };
   return { name: name || undefined, parent: parent.name || parent.id ? parent : undefined };
 }
@@ -174,7 +174,7 @@ function parsePage(call: JobCall): PageOptions {
 }
 
 /** An effect's response is sent in the request body, because servers and proxies log URLs. */
-async function readResponse({ stores, request }: Call): Promise<string> {
+async function readResponse({ stores, request }: ConsoleCall): Promise<string> {
   const body = await readWithin(stores, WAIT_MS, ({ signal }) =>
     readBody(request, signal!, BODY_BYTES_MAX),
   );

@@ -6,7 +6,7 @@ import { abortable } from '../../base/abort.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Gap } from '../diagnosis/diagnose.ts';
 import { readWithin, type Stores } from '../stores.ts';
-import { type Call, type Route, WAIT_MS } from './call.ts';
+import { type ConsoleCall, type Route, WAIT_MS } from './call.ts';
 
 const RUNNING_MAX = 2;
 /** The Locks page sends one read for each visible row. */
@@ -32,7 +32,7 @@ class ReadQueue {
   /** Each function starts one waiting read. The oldest comes first. */
   readonly #waiting = new Set<() => void>();
 
-  async run<T>(call: Call, route: Route<T>): Promise<T> {
+  async run<T>(call: ConsoleCall, route: Route<T>): Promise<T> {
     if (this.#running < RUNNING_MAX) this.#running++;
     else await this.#waitForTurn(call);
     try {
@@ -43,7 +43,7 @@ class ReadQueue {
     }
   }
 
-  async #waitForTurn({ stores, signal }: Call): Promise<void> {
+  async #waitForTurn({ stores, signal }: ConsoleCall): Promise<void> {
     if (this.#waiting.size >= WAITING_MAX) throw busyError();
     let start!: () => void;
     const turn = new Promise<void>((resolve) => {

@@ -1,6 +1,6 @@
 -- Batch operations, following the rules in `local/machine.ts`. The caller must already have locked
--- the affected names and keys with `lock_stripes`. Throughout, `me` is the batch's session ID, and
--- `drawn` is the token reserved for the operation.
+-- the affected names and keys with `lock_stripes`. Throughout, `session_id` is the batch's session ID, and
+-- `reserved` is the token reserved for the operation.
 
 create function holdfast.notice(c holdfast.lock_request) returns jsonb language sql stable as $$
   select pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
@@ -57,7 +57,7 @@ end $$;
 --
 -- `is_clear` means that the caller has ruled out a transaction lock on the name, for example
 -- because a lock request held it until now. Without that assurance, a queue with no holder is left
--- alone until `follow_transactions` sees the transaction finish.
+-- alone until `promote_after_transactions` sees the transaction finish.
 create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
@@ -79,7 +79,7 @@ begin
   return messages;
 end $$;
 
-create function holdfast.apply_request(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
+create function holdfast.apply_request(session_id text, operation jsonb, reserved bigint) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   names text[] := holdfast.texts(operation -> 'names');
@@ -93,15 +93,15 @@ begin
   for i in 1 .. cardinality(names) loop
     -- List the columns explicitly, so that a later migration can add more.
     insert into holdfast.lock_request (name, state, token, session, id, mode, slot, value, held_since)
-    values (names[i], case when free[i] then 'held' else 'waiting' end, drawn, me, (operation -> 'id')::bigint, wanted,
+    values (names[i], case when free[i] then 'held' else 'waiting' end, reserved, session_id, (operation -> 'id')::bigint, wanted,
       case when free[i] then holdfast.free_slot(names[i], wanted) end, operation ->> 'value', case when free[i] then now() end)
     returning * into c;
     if free[i] then notices := notices || holdfast.notice(c); end if;
   end loop;
-  return jsonb_build_object('type', 'requested', 'token', drawn, 'notices', notices);
+  return jsonb_build_object('type', 'requested', 'token', reserved, 'notices', notices);
 end $$;
 
-create function holdfast.apply_release(me text, lock_request_id bigint) returns jsonb[] language plpgsql
+create function holdfast.apply_release(session_id text, lock_request_id bigint) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   queue text;
@@ -109,7 +109,7 @@ declare
   has_waiters boolean;
   messages jsonb[];
 begin
-  for queue, was_held, has_waiters in delete from holdfast.lock_request c where session = me and id = lock_request_id
+  for queue, was_held, has_waiters in delete from holdfast.lock_request c where session = session_id and id = lock_request_id
     returning name, state = 'held', (select true from holdfast.lock_request where name = c.name and state = 'waiting' limit 1)
   loop
     if has_waiters then messages := messages || holdfast.promote(queue, was_held); end if;
@@ -117,14 +117,14 @@ begin
   return messages;
 end $$;
 
-create function holdfast.apply_proclaim(me text, operation jsonb) returns jsonb language plpgsql
+create function holdfast.apply_proclaim(session_id text, operation jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.lock_request;
 begin
-  select * into c from holdfast.lock_request where session = me and id = (operation -> 'id')::bigint;
+  select * into c from holdfast.lock_request where session = session_id and id = (operation -> 'id')::bigint;
   if c.state is distinct from 'held' then return '{"type": "not-held"}'; end if;
-  update holdfast.lock_request set value = operation ->> 'value' where session = me and id = c.id;
+  update holdfast.lock_request set value = operation ->> 'value' where session = session_id and id = c.id;
   return '{"type": "done"}';
 end $$;
 
@@ -149,7 +149,7 @@ $$;
 
 -- Moves a lock request to this session. Like `apply_break`, it returns the messages to publish, or
 -- null if the lock isn't held.
-create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql
+create function holdfast.apply_move(session_id text, operation jsonb) returns jsonb[] language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.lock_request;
@@ -157,7 +157,7 @@ begin
   if not holdfast.is_held(operation -> 'hold') then return null; end if;
   c := holdfast.end_hold(operation -> 'hold', null);
   insert into holdfast.lock_request (name, state, token, generation, session, id, mode, slot, value, since, held_since)
-  values (c.name, 'held', c.token, c.generation + 1, me, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
+  values (c.name, 'held', c.token, c.generation + 1, session_id, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
     c.held_since);
   -- Tell the waiters to reread, because the new session may expire sooner than they expect.
   return holdfast.message(c.session, holdfast.notice(c)) || array(select holdfast.message(session, null)
@@ -174,7 +174,7 @@ begin
   return holdfast.message(c.session, holdfast.notice(c)) || holdfast.promote(c.name, true);
 end $$;
 
-create function holdfast.apply_write(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
+create function holdfast.apply_write(session_id text, operation jsonb, reserved bigint) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   item jsonb;
@@ -193,25 +193,25 @@ begin
       if found then insert into holdfast.tombstone (key) values (item ->> 'key') on conflict do nothing; end if;
     else
       insert into holdfast.record (key, value, version, session)
-      values (item ->> 'key', item ->> 'value', drawn, case when item -> 'isEphemeral' = 'true' then me end)
-      on conflict (key) do update set value = excluded.value, version = drawn, session = excluded.session, xid = excluded.xid;
+      values (item ->> 'key', item ->> 'value', reserved, case when item -> 'isEphemeral' = 'true' then session_id end)
+      on conflict (key) do update set value = excluded.value, version = reserved, session = excluded.session, xid = excluded.xid;
     end if;
   end loop;
-  return jsonb_build_object('type', 'written', 'version', drawn);
+  return jsonb_build_object('type', 'written', 'version', reserved);
 end $$;
 
-create function holdfast.apply_one(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
+create function holdfast.apply_one(session_id text, operation jsonb, reserved bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;
 begin
   case operation ->> 'type'
-    when 'request' then done.response := holdfast.apply_request(me, operation, drawn);
-    when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
-    when 'proclaim' then done.response := holdfast.apply_proclaim(me, operation);
-    when 'move' then done.messages := holdfast.apply_move(me, operation);
+    when 'request' then done.response := holdfast.apply_request(session_id, operation, reserved);
+    when 'release' then done.messages := coalesce(holdfast.apply_release(session_id, (operation -> 'id')::bigint), '{}');
+    when 'proclaim' then done.response := holdfast.apply_proclaim(session_id, operation);
+    when 'move' then done.messages := holdfast.apply_move(session_id, operation);
     when 'break' then done.messages := holdfast.apply_break(operation);
-    when 'write' then done.response := holdfast.apply_write(me, operation, drawn);
+    when 'write' then done.response := holdfast.apply_write(session_id, operation, reserved);
   end case;
   if done.response is null then
     done.response := case when done.messages is null then '{"type": "not-held"}'::jsonb else '{"type": "done"}' end;
@@ -221,12 +221,12 @@ end $$;
 
 -- Applies one operation, and converts an error into a `rejected` result. This requires a
 -- subtransaction, so the client only asks for it after a batch has failed.
-create function holdfast.apply_or_reject(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
+create function holdfast.apply_or_reject(session_id text, operation jsonb, reserved bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   rejected holdfast.outcome;
 begin
-  return holdfast.apply_one(me, operation, drawn);
+  return holdfast.apply_one(session_id, operation, reserved);
 exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error or disk_full
     or insufficient_privilege then
   rejected.response := jsonb_build_object('type', 'rejected', 'message', 'The database rejected the operation: ' || sqlerrm, 'code', case

@@ -3,8 +3,8 @@
 create function holdfast.open_session(request jsonb) returns jsonb language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  me text := gen_random_uuid();
-  life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
+  session_id text := gen_random_uuid();
+  session_ttl interval := (request -> 'ttlMs')::float8 * interval '1 ms';
 begin
   -- While the synchronous standby is down, a commit keeps waiting even after its client
   -- disconnects. This lock makes the client's retries time out instead of piling up as more waiting
@@ -12,13 +12,13 @@ begin
   perform pg_advisory_xact_lock(hashtextextended(request ->> 'by', 0));
   -- This insert conflicts with the table lock in `begin_epoch`, so the epoch can't change until we
   -- commit.
-  insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
-  insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
+  insert into holdfast.session (id, identity, channel) values (session_id, request -> 'by', request ->> 'channel');
+  insert into holdfast.deadline values (session_id, session_ttl, clock_timestamp(), clock_timestamp() + session_ttl);
   if exists (select from holdfast.meta where starts_with(backend_id, 'moved-to-')) then
     raise exception using errcode = 'HF007', message = 'The locks were moved out of this database with '
       '`holdfast store copy --move`. Point the `locks` option or the client URL at the new lock backend.';
   end if;
-  return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'backendId', backend_id, 'epoch', epoch)
+  return (select jsonb_build_object('id', session_id, 'ttlMs', request -> 'ttlMs', 'backendId', backend_id, 'epoch', epoch)
     from holdfast.meta);
 end $$;
 
@@ -81,19 +81,19 @@ begin
   return done;
 end $$;
 
-create function holdfast.lock_requests_of(me text) returns jsonb language plpgsql stable
+create function holdfast.lock_requests_of(session_id text) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
-  return to_jsonb(array(select holdfast.notice(c) from holdfast.lock_request c where session = me));
+  return to_jsonb(array(select holdfast.notice(c) from holdfast.lock_request c where session = session_id));
 end $$;
 
 -- Returns the lock names for the listed request IDs. Avoid `id = any (...)` here: if it's planned
 -- while the table is empty, it scans all of the session's requests.
-create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable
+create function holdfast.names_of(session_id text, ids jsonb) returns text[] language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
   return array(select name from (select jsonb_array_elements(ids)::bigint) listed (wanted),
-    lateral (select name from holdfast.lock_request where session = me and id = wanted offset 0) c);
+    lateral (select name from holdfast.lock_request where session = session_id and id = wanted offset 0) c);
 end $$;
 
 -- Applies the session's next batch, or returns the previous results for a retry. The request lists
@@ -101,7 +101,7 @@ end $$;
 create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
-  me text := request ->> 'session';
+  session_id text := request ->> 'session';
   number bigint := (request -> 'number')::bigint;
   operations jsonb := request -> 'operations';
   known holdfast.session;
@@ -112,7 +112,7 @@ declare
   message jsonb;
   base bigint;
 begin
-  select * into known from holdfast.session where id = me for update;
+  select * into known from holdfast.session where id = session_id for update;
   if not holdfast.can_continue(known, request) or number - known.batch not in (0, 1) then
     done.response := 'null';
     return done;
@@ -122,31 +122,31 @@ begin
   if number = known.batch then
     -- The original commit may have been interrupted while waiting for a synchronous standby. A
     -- no-op update forces the retry to wait for the standby too.
-    update holdfast.session set batch = number where id = me;
-    done.response := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
-      'notices', holdfast.lock_requests_of(me));
+    update holdfast.session set batch = number where id = session_id;
+    done.response := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(session_id, operations)),
+      'notices', holdfast.lock_requests_of(session_id));
     return done;
   end if;
 
-  if request -> 'ids' <> '[]' then done.names := done.names || holdfast.names_of(me, request -> 'ids'); end if;
+  if request -> 'ids' <> '[]' then done.names := done.names || holdfast.names_of(session_id, request -> 'ids'); end if;
   base := holdfast.lock_stripes(done.names || done.keys, jsonb_array_length(operations), floor);
 
   for i in 1 .. jsonb_array_length(operations) loop
     if request -> 'mayReject' = 'true' then
-      one := holdfast.apply_or_reject(me, operations -> (i - 1), base + i);
+      one := holdfast.apply_or_reject(session_id, operations -> (i - 1), base + i);
     else
-      one := holdfast.apply_one(me, operations -> (i - 1), base + i);
+      one := holdfast.apply_one(session_id, operations -> (i - 1), base + i);
     end if;
     responses := array_append(responses, one.response);
     foreach message in array coalesce(one.messages, '{}') loop
-      if message ->> 'topic' = me and message -> 'notice' <> 'null' then
+      if message ->> 'topic' = session_id and message -> 'notice' <> 'null' then
         notices := array_append(notices, message -> 'notice');
       else
         done.messages := done.messages || message;
       end if;
     end loop;
   end loop;
-  update holdfast.session set batch = number, results = to_jsonb(responses) where id = me;
+  update holdfast.session set batch = number, results = to_jsonb(responses) where id = session_id;
   done.response := jsonb_build_object('results', responses, 'notices', notices);
   return done;
 end $$;

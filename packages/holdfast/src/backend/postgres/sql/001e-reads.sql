@@ -12,28 +12,28 @@ $$;
 
 -- If `names` is null, returns all of a session's lock requests. Otherwise, returns its notices for
 -- those names, and how many waiters are ahead of it (capped at 64).
-create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable
+create function holdfast.read_notices(session_id text, names jsonb) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp as $$
 begin
-  if not exists (select from holdfast.session where id = me and is_live) then return 'null'; end if;
-  if names is null then return jsonb_build_object('notices', holdfast.lock_requests_of(me), 'ahead', 0); end if;
+  if not exists (select from holdfast.session where id = session_id and is_live) then return 'null'; end if;
+  if names is null then return jsonb_build_object('notices', holdfast.lock_requests_of(session_id), 'ahead', 0); end if;
   return jsonb_build_object(
     'notices', array(select holdfast.notice(c) from jsonb_array_elements_text(names) queue,
-      lateral (select * from holdfast.lock_request where name = queue and state < 'waiting' offset 0) c where session = me),
+      lateral (select * from holdfast.lock_request where name = queue and state < 'waiting' offset 0) c where session = session_id),
     'ahead', (select coalesce(min(array_position(array(select session from holdfast.lock_request
-      where name = queue and state = 'waiting' order by token limit 64), me)) - 1, 64)
+      where name = queue and state = 'waiting' order by token limit 64), session_id)) - 1, 64)
       from jsonb_array_elements_text(names) queue));
 end $$;
 
 -- Returns the real state of lock requests after a notification, since any role can forge one.
 -- Clients call this directly instead of through `serve`.
-create function holdfast.confirm_notices(me text, ids bigint[]) returns jsonb language plpgsql stable
+create function holdfast.confirm_notices(session_id text, ids bigint[]) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off as $$
 begin
   return to_jsonb(array(select holdfast.notice(c) from unnest(ids) wanted,
-    lateral (select * from holdfast.lock_request where session = me and id = wanted offset 0) c
-    where state <> 'waiting' and exists (select from holdfast.session where id = me and is_live)));
+    lateral (select * from holdfast.lock_request where session = session_id and id = wanted offset 0) c
+    where state <> 'waiting' and exists (select from holdfast.session where id = session_id and is_live)));
 end $$;
 
 create function holdfast.read_lock_requests(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable
@@ -126,13 +126,13 @@ set search_path = pg_catalog, pg_temp as $$
 declare
   known holdfast.meta := (select m from holdfast.meta m);
   run text := concat(known.epoch, '/', holdfast.ms(known.checked_start));
-  present pg_snapshot := pg_current_snapshot();
+  current_snapshot pg_snapshot := pg_current_snapshot();
   seen pg_snapshot := previous ->> 'snapshot';
   -- Changes come from transactions that finished after that snapshot. They either were running at
   -- the time, or have an ID of at least `first_new`.
-  were_running xid8[] := array(select xid from pg_snapshot_xip(seen) xid where pg_visible_in_snapshot(xid, present));
+  were_running xid8[] := array(select xid from pg_snapshot_xip(seen) xid where pg_visible_in_snapshot(xid, current_snapshot));
   first_new xid8 := pg_snapshot_xmax(seen);
-  is_whole boolean := previous ->> 'run' is distinct from run or first_new > pg_snapshot_xmax(present)
+  is_whole boolean := previous ->> 'run' is distinct from run or first_new > pg_snapshot_xmax(current_snapshot)
     or known.pruned >= any (were_running || first_new);
   keys text[] := '{}';
   records jsonb;
@@ -142,14 +142,14 @@ begin
   else
     keys := array(select distinct key from (
       -- Rows restored from a dump can have transaction IDs that this cluster hasn't reached yet.
-      select key from holdfast.record where xid >= first_new and xid < pg_snapshot_xmax(present)
+      select key from holdfast.record where xid >= first_new and xid < pg_snapshot_xmax(current_snapshot)
       union all select key from holdfast.record where xid = any (were_running)
       union all select key from holdfast.tombstone where xid >= first_new
       union all select key from holdfast.tombstone where xid = any (were_running)
       offset 0) changed where starts_with(key, prefix) order by key);
     records := holdfast.read_records(jsonb_build_object('exactly', keys)) -> 'items';
   end if;
-  return jsonb_build_object('cursor', jsonb_build_object('run', run, 'snapshot', present::text),
+  return jsonb_build_object('cursor', jsonb_build_object('run', run, 'snapshot', current_snapshot::text),
     'epoch', known.epoch, 'isWhole', is_whole, 'records', records,
     'deleted', array(select unnest(keys) except select jsonb_array_elements(records) ->> 'key'));
 end $$;

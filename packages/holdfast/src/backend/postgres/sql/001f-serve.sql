@@ -104,11 +104,11 @@ begin
     done := holdfast.end_sessions(
       array(select session from holdfast.deadline where expires < now() order by expires limit 64), now());
   elsif request -> 'unflushed' is not null and holdfast.has_lost_releases(request) then
-    done := holdfast.repeat_releases(request);
+    done := holdfast.reapply_releases(request);
   else
     if request ->> 'type' = 'notices' then unheld := holdfast.find_unheld(request); end if;
     if unheld <> '{}' then
-      done := holdfast.follow_transactions(unheld);
+      done := holdfast.promote_after_transactions(unheld);
       if done.names <> '{}' then return done; end if;
     end if;
     done := holdfast.dispatch(request, floor);

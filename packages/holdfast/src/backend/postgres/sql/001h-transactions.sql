@@ -15,7 +15,7 @@ set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as 
 declare
   queue text;
   left_ms integer;
-  usual_wait text;
+  saved_timeout text;
   found_backend_id text;
   ignored text;
   is_taken boolean;
@@ -28,10 +28,10 @@ begin
       if left_ms <= 0 or exists (select from holdfast.lock_request where name = queue and state >= 'held') then
         raise lock_not_available;
       end if;
-      usual_wait := current_setting('lock_timeout');
+      saved_timeout := current_setting('lock_timeout');
       ignored := set_config('lock_timeout', left_ms::text, true);
       ignored := pg_advisory_xact_lock(holdfast.advisory_key(queue));
-      ignored := set_config('lock_timeout', usual_wait, true);
+      ignored := set_config('lock_timeout', saved_timeout, true);
     end if;
     -- This statement gets a fresh snapshot. Any lock request too new for it to see will find the
     -- advisory lock taken and wait.
@@ -40,7 +40,7 @@ begin
     if not found then raise lock_not_available; end if;
   end loop;
   -- This lock's only purpose is to expose `idle_ms` in pg_locks, which tells waiters how long this
-  -- transaction is allowed to stall. See `end_if_stalled`.
+  -- transaction is allowed to stall. See `terminate_if_stalled`.
   if idle_ms > 0 then ignored := pg_try_advisory_xact_lock_shared(1215, idle_ms); end if;
   for at in 1 .. cardinality(label) by 2 loop
     is_taken := pg_try_advisory_xact_lock_shared(label[at], label[at + 1]);

@@ -101,7 +101,7 @@ end $$;
 -- statement. PostgreSQL's own idle timeout only applies between statements. PostgreSQL also doesn't
 -- report how long a process has been waiting, so blocked requests record what they observe in
 -- `stall`.
-create function holdfast.end_if_stalled(queue text) returns void language plpgsql
+create function holdfast.terminate_if_stalled(queue text) returns void language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   held record := holdfast.find_transaction(queue);
@@ -142,13 +142,13 @@ create function holdfast.exclude_transactions(queue text) returns boolean langua
 set search_path = pg_catalog, pg_temp as $$
 begin
   if pg_try_advisory_xact_lock_shared(holdfast.advisory_key(queue)) then return true; end if;
-  perform holdfast.end_if_stalled(queue);
+  perform holdfast.terminate_if_stalled(queue);
   return false;
 end $$;
 
 -- Grants locks that transactions have released. Each call handles at most 64 names, to avoid
 -- filling the server's shared lock table.
-create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql
+create function holdfast.promote_after_transactions(names text[]) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;

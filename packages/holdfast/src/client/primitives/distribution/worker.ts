@@ -47,16 +47,16 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
     toGrant: (init) => new Grant(init),
   };
   const ended = Promise.withResolvers<Grant | undefined>();
-  let hasBegun = false;
+  let hasStarted = false;
   const callback = async (grant: Grant): Promise<void> => {
-    hasBegun = true;
+    hasStarted = true;
     grant.onEnd(() => ended.resolve(grant));
     if (!grant.signal.aborted) await superviseCallback(grant, worker);
   };
   const options = { ttl, guards, signal };
   runWithLock(context, terms, { task: { callback }, options }).catch((error) => {
     ended.resolve(undefined);
-    if (hasBegun || signal.aborted || context.closing()) return;
+    if (hasStarted || signal.aborted || context.closing()) return;
     context.log('error', `Can't start the callback for "${lock}": ${errorMessage(error)}`, {
       distribution,
       name: lock,

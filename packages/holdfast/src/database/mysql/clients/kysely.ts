@@ -3,7 +3,7 @@
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
-import type { Connection, Driver, StatementGate } from '../driver.ts';
+import type { Driver, MysqlConnection, StatementGate } from '../driver.ts';
 import { streamError } from '../statements.ts';
 import { connect } from './mysql2.ts';
 
@@ -15,7 +15,7 @@ export function kyselyDriver({
   provide,
   wrap,
 }: KyselyBridge): Driver {
-  const adapt = (connection: Foreign): Connection => ({
+  const adapt = (connection: Foreign): MysqlConnection => ({
     async query(text) {
       const { rows, numAffectedRows } = await connection.executeQuery(compile(text));
       return { rows, changed: Number(numAffectedRows) };

@@ -6,7 +6,7 @@ import { checkPeer, importPeer } from '../../../peer.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { RunningStatements } from '../../running-statements.ts';
-import type { Connection, Driver, Query, StatementGate } from '../driver.ts';
+import type { Driver, MysqlConnection, Query, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
 /**
@@ -47,7 +47,7 @@ export function mysql2Driver({
 }: DriverBridge): Driver {
   checkPeer('mysql2');
   let config: object;
-  async function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+  async function borrow<T>(use: (connection: MysqlConnection) => Promise<T>): Promise<T> {
     const { connection, release } = await acquire();
     config = connection.config;
     const broken = Promise.withResolvers<never>();

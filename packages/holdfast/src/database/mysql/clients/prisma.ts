@@ -4,14 +4,14 @@
  */
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
-import type { Connection, Driver, StatementGate } from '../driver.ts';
+import type { Driver, MysqlConnection, StatementGate } from '../driver.ts';
 import { ROLLBACK } from '../sql.ts';
 
 /** A prefix that distinguishes the guard's statements from the callback's. */
 const OWN = '/* holdfast */ ';
 
 export function prismaDriver(prisma: Foreign): Driver {
-  function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+  function borrow<T>(use: (connection: MysqlConnection) => Promise<T>): Promise<T> {
     let gate: StatementGate | undefined;
     const intercept = (text: string | undefined, send: () => Promise<unknown>) =>
       text?.startsWith(OWN) ? send() : gate!.run(text ?? '', send);

@@ -19,17 +19,17 @@ export function postgresJsDriver(
   wrap: Wrap = (tx, callback) => callback(tx),
 ): Driver {
   const transact = async (gate: StatementGate): Promise<void> => {
-    let hasBegun = false;
+    let hasStarted = false;
     const begin = async (): Promise<void> => {
-      const connection = new Connection(gate);
+      const connection = new GatedConnection(gate);
       try {
         await sql.begin((tx: Foreign) => {
-          hasBegun = true;
+          hasStarted = true;
           gate.transaction.noteConnected();
           return connection.run(tx, wrap);
         });
       } catch (error) {
-        if (hasBegun) connection.end(error);
+        if (hasStarted) connection.end(error);
         throw error;
       }
     };
@@ -38,7 +38,7 @@ export function postgresJsDriver(
     } catch (error) {
       // Retry once, because the first statement on a new connection can get the previous
       // connection's last error.
-      if (hasBegun || !findServerError(error)) throw error;
+      if (hasStarted || !findServerError(error)) throw error;
       await begin();
     }
   };
@@ -81,7 +81,7 @@ function toPgSettings({
   };
 }
 
-class Connection {
+class GatedConnection {
   readonly #gate: StatementGate;
   readonly #savepoints: Promise<unknown>[] = [];
   /**

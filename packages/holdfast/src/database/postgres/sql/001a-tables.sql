@@ -14,8 +14,8 @@ create table holdfast_guard.mark (
   -- The transaction that may write to protected tables. We can't keep this in a setting, because
   -- any role can change those. The start time is needed because transaction IDs can repeat after a
   -- dump is loaded into another cluster.
-  passed_in xid8,
-  passed_at timestamptz,
+  writer_xid xid8,
+  writer_xact_start timestamptz,
   -- True if the newest holder has no lease, in which case only this mark can fence it off.
   is_permanent boolean not null default false
 );
@@ -49,8 +49,8 @@ create table holdfast_guard.backend (
 -- The floor is the highest token among all pruned marks.
 create table holdfast_guard.floor (is_only boolean primary key default true check (is_only), token bigint not null);
 
--- Always empty. This table only exists to fire the reject_alone trigger.
-create unlogged table holdfast_guard.alone (at timestamptz not null);
+-- Always empty. This table only exists to fire the reject_autocommit trigger.
+create unlogged table holdfast_guard.autocommit_check (at timestamptz not null);
 
 -- Without a replica identity, deletes would fail if the database publishes all tables.
 alter table holdfast_guard.reader replica identity full;

@@ -2,7 +2,7 @@
 
 -- Rejects a write unless the transaction holds the lock. An empty lock name means that the write
 -- would need every row's lock.
-create function holdfast_guard.require_pass(lock text, relation regclass, mode text, bypass_roles text) returns text
+create function holdfast_guard.require_holder(lock text, relation regclass, mode text, bypass_roles text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   problem text;
@@ -29,7 +29,7 @@ $body$;
 create function holdfast_guard.protect_statement() returns trigger
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 begin
-  perform holdfast_guard.require_pass(tg_argv[2], tg_relid, tg_argv[0], tg_argv[1]);
+  perform holdfast_guard.require_holder(tg_argv[2], tg_relid, tg_argv[0], tg_argv[1]);
   return null;
 end
 $body$;
@@ -45,7 +45,7 @@ declare
   content jsonb;
   key text;
   lock text;
-  passed text;
+  checked_lock text;
 begin
   begin
     contents := array[to_jsonb(old), to_jsonb(new)];
@@ -70,8 +70,8 @@ begin
       key := to_char(key::timestamptz, 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
     end if;
     lock := tg_argv[2] || coalesce(key, '') || coalesce(tg_argv[4], '');
-    if lock is distinct from passed then
-      passed := holdfast_guard.require_pass(lock, tg_relid, tg_argv[0], tg_argv[1]);
+    if lock is distinct from checked_lock then
+      checked_lock := holdfast_guard.require_holder(lock, tg_relid, tg_argv[0], tg_argv[1]);
     end if;
   end loop;
   return null;

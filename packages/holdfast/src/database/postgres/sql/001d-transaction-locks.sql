@@ -5,7 +5,7 @@
 -- request is gone.
 
 -- Returns whether this schema contains the backend with this ID.
-create function holdfast_guard.is_backend_of(backend text, backend_id text) returns boolean
+create function holdfast_guard.schema_has_backend(backend text, backend_id text) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_same boolean;
@@ -29,7 +29,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp set lock
 declare
   known text := (select e.schema from holdfast_guard.backend e where e.backend_id = pin_backend.backend_id);
 begin
-  if not holdfast_guard.is_backend_of(backend, backend_id) then return false; end if;
+  if not holdfast_guard.schema_has_backend(backend, backend_id) then return false; end if;
   if known <> backend then perform holdfast_guard.reject_copy(backend_id); end if;
   perform holdfast_guard.pin(namespace, namespace, backend_id);
   if known is null then
@@ -56,11 +56,11 @@ declare
 begin
   if known is null then return true; end if;
   raise exception using errcode = 'HF007', message = format('The schema %s in this database has the same backend ID as your '
-    'lock backend, so one is a copy of the other. Use this database as your lock backend. %s', known, holdfast_guard.advice_to_move(known));
+    'lock backend, so one is a copy of the other. Use this database as your lock backend. %s', known, holdfast_guard.explain_moving_locks(known));
 end
 $body$;
 
-create function holdfast_guard.advice_to_move(backend text) returns text language sql immutable as $body$
+create function holdfast_guard.explain_moving_locks(backend text) returns text language sql immutable as $body$
   select pg_catalog.format('To move the locks out of this database, stop the processes that use it, then run '
     '`holdfast store copy --move POSTGRES_URL LOCKS_URL`. If this database is a copy whose locks stay in the original, '
     'stop all processes that take locks here, and run: '
@@ -86,7 +86,7 @@ begin
     end if;
     held := concat(held, '<', hashtextextended(wanted, 1214), '>');
   end loop;
-  setting := holdfast_guard.limit_idle(idle_ms);
+  setting := holdfast_guard.set_timeouts(idle_ms);
   setting := set_config('holdfast.held', held, true);
   return holdfast_guard.transaction_handle();
 end
@@ -108,7 +108,7 @@ begin
       and (is_followed or pg_try_advisory_xact_lock(key));
   end if;
   return exists (select from holdfast_guard.mark m
-    where m.resource = lock and m.passed_in = pg_current_xact_id_if_assigned() and m.passed_at = now());
+    where m.resource = lock and m.writer_xid = pg_current_xact_id_if_assigned() and m.writer_xact_start = now());
 end
 $body$;
 
@@ -125,7 +125,7 @@ begin
   select * into known from holdfast_guard.backend e where e.backend_id = require_lock_request.backend_id;
   is_pinned := found;
   -- Most grants come from the default schema and still hold their lock. The code below would accept
-  -- them too, but PostgreSQL has to plan its dynamic SQL on every call. As in is_backend_of, we only
+  -- them too, but PostgreSQL has to plan its dynamic SQL on every call. As in schema_has_backend, we only
   -- read a table that we own.
   if (known.schema = 'holdfast' or not is_pinned) and current_setting('transaction_isolation') = 'read committed' then
     perform from pg_class c where c.relname = 'lock_request' and c.relnamespace = to_regnamespace('holdfast')
@@ -139,7 +139,7 @@ begin
   if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
   -- With default options, nothing calls pin_backend before the first withLock, so look in the default schema.
   if not is_pinned and to_regnamespace('holdfast') is not null then
-    if holdfast_guard.is_backend_of('holdfast', backend_id) then known.schema := 'holdfast'; end if;
+    if holdfast_guard.schema_has_backend('holdfast', backend_id) then known.schema := 'holdfast'; end if;
   end if;
   if known.schema is null then
     if (token <= known.last_token) is not true then return true; end if;
@@ -174,6 +174,6 @@ begin
   raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
     message = format('Stale fencing token %s: it doesn''t hold the lock %L. Either the lock was released or lost, or this transaction '
       'started before the lock was acquired. Acquire the lock again, and then start a new transaction.', token, name),
-    hint = holdfast_guard.advice_to_move(known.schema);
+    hint = holdfast_guard.explain_moving_locks(known.schema);
 end
 $body$;

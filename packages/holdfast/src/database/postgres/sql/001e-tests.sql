@@ -5,7 +5,7 @@ create function holdfast_guard.begin_test(mark text, lock text, is_writer boolea
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   key bigint := hashtextextended(lock, 1214);
-  usual_wait text := current_setting('lock_timeout');
+  saved_timeout text := current_setting('lock_timeout');
 begin
   if mark not like '.holdfast/test//~memory-%' then
     raise exception using errcode = 'HF004', message = format('%L isn''t a test backend''s high-water mark.', mark);
@@ -26,7 +26,7 @@ begin
     perform pg_advisory_xact_lock(key);
     perform set_config('holdfast.held', concat(current_setting('holdfast.held', true), '<', key, '>'), true);
   end if;
-  perform set_config('lock_timeout', usual_wait, true);
+  perform set_config('lock_timeout', saved_timeout, true);
   return true;
 end
 $body$;

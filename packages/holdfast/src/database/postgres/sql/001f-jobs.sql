@@ -157,7 +157,7 @@ create function holdfast_guard.begin_callback(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
   -- An assignment is much cheaper than `perform`, which plans and runs a query.
-  settings text := holdfast_guard.limit_idle(idle_ms);
+  settings text := holdfast_guard.set_timeouts(idle_ms);
 begin
   return holdfast_guard.transaction_handle();
 end
@@ -189,7 +189,7 @@ $body$;
 
 -- Takes the advisory lock for a tag, waiting for any transaction that holds it. Idempotency keys
 -- and effects have no newer holder to evict a paused one, so this function terminates a holder that
--- has stalled for its entire idle timeout. Like make_way, it runs with the caller's privileges.
+-- has stalled for its entire idle timeout. Like evict_older_holders, it runs with the caller's privileges.
 create function holdfast_guard.hold_tag(tag text, idle_ms integer) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
@@ -411,13 +411,13 @@ language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
 set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off
 set plan_cache_mode = force_generic_plan as $body$
 declare
-  present_role text := current_setting('role');
+  saved_role text := current_setting('role');
   results text[] := '{}';
   statement text;
   result text;
 begin
   if row_wait is not null then result := set_config('lock_timeout', row_wait, true); end if;
-  if other_role <> present_role then result := set_config('role', other_role, true); end if;
+  if other_role <> saved_role then result := set_config('role', other_role, true); end if;
   -- Commit durably. If a crash lost the record that an effect had started, its external call could
   -- be made twice.
   if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
@@ -434,7 +434,7 @@ begin
     end if;
     results := results || coalesce(result, 'null');
   end loop;
-  if other_role <> present_role then result := set_config('role', present_role, true); end if;
+  if other_role <> saved_role then result := set_config('role', saved_role, true); end if;
   return holdfast_guard.to_results(results);
 end
 $body$;

@@ -40,7 +40,7 @@ begin
 end
 $body$;
 
--- Like make_way, but for a follower's transactions.
+-- Like evict_older_holders, but for a follower's transactions.
 create function holdfast_guard.evict_follower(lock text, token bigint, backend_id text, grace_ms integer)
 returns boolean language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = 0 as $body$
 declare

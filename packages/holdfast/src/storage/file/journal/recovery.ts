@@ -140,9 +140,9 @@ class Recovery {
   #newestTerm(): number {
     const { segment } = this.#start;
     const later = [...new Set(this.#segments.map(({ term }) => term))].reverse();
-    const hasBegun = (term: number): boolean =>
+    const hasStarted = (term: number): boolean =>
       term === segment.term || this.#firstBatchOf(term) !== undefined;
-    return later.find(hasBegun) ?? segment.term;
+    return later.find(hasStarted) ?? segment.term;
   }
 
   #has({ term, number }: SegmentName): boolean {
