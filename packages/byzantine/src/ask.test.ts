@@ -1,3 +1,5 @@
+/** Tests how requests to witnesses handle retries, timeouts, and bad responses. */
+
 import { expect, test, vi } from 'vitest';
 import { ManualClock } from '../../holdfast/src/base/clock.ts';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
@@ -24,7 +26,7 @@ test('retries a request once after a broken connection', async () => {
   expect(await ask()).toEqual(['signed']);
 });
 
-test('an oversized answer and a missing URL are named', async () => {
+test("explains the failure if a witness's response is too long or its URL is missing", async () => {
   const { fetch, ask } = start();
   fetch.mockResolvedValue(new Response('x'.repeat(65_537)));
   await expect(ask()).rejects.toThrow('too long');
@@ -32,7 +34,7 @@ test('an oversized answer and a missing URL are named', async () => {
 });
 
 test.each(['The request timed out', 'shutdown'])(
-  'the wait for a silent witness ends: %s',
+  'stops waiting for an unresponsive witness with the error "%s"',
   async (end) => {
     const { clock, fetch, ask } = start();
     const controller = new AbortController();

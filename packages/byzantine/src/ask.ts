@@ -10,9 +10,12 @@ import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
 
 const TIMEOUT_MS = 5_000;
-/** Slow witnesses get this long after the decision. Otherwise they would miss every vote and every release. */
+/**
+ * How long requests to slow witnesses keep running after the result is known. If we aborted them
+ * right away, a slow witness would miss every vote and release.
+ */
 const LINGER_MS = 500;
-const REFUSALS: Readonly<Record<number, ErrorCode>> = {
+const REJECTIONS: Readonly<Record<number, ErrorCode>> = {
   403: 'permission-denied',
   409: 'stale-token',
 };
@@ -23,8 +26,9 @@ export interface AskOptions {
   /** How long to wait for the witnesses. @default 5,000 */
   readonly timeout?: Duration | undefined;
   /**
-   * While the result is open, a witness that has said `stale-token` is asked again after this pause. Witnesses see a lease end at
-   * different moments, and a request in between would otherwise wait for the silent ones.
+   * How long to wait before retrying a witness that responded with `stale-token`, as long as the
+   * result is undecided. Witnesses see a lease expire at slightly different times. Without a retry,
+   * a request sent at that moment would have to wait for any unresponsive witness to time out.
    */
   readonly retryMs?: number | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
@@ -32,12 +36,18 @@ export interface AskOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Sends a request to one witness, and returns the text of the answer. Errors: `stale-token` for 409, `permission-denied` for 403, `unavailable`. */
+/**
+ * Sends a request to one witness and returns the response body. Throws `stale-token` for HTTP 409,
+ * `permission-denied` for HTTP 403, and `unavailable` for other error responses.
+ */
 export type Post = (path: string, body: string) => Promise<string>;
 
 /**
- * Returns the answers of a quorum. `ask` verifies the answer of one witness, and throws if it is wrong. Errors:
- * `unavailable`; `stale-token` or `permission-denied` if so many witnesses have said so that one of them is honest.
+ * Calls `ask` for every witness, and returns the results once a quorum has succeeded. `ask` must
+ * verify the witness's response and throw if it's invalid.
+ *
+ * Throws `stale-token` or `permission-denied` if so many witnesses return that error that the rest
+ * can't form a quorum. Any other failure to reach a quorum throws `unavailable`.
  */
 export async function askWitnesses<T>(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
@@ -52,12 +62,12 @@ export async function askWitnesses<T>(
     late,
     options.signal,
   );
-  const answers = new Map<VerifierKey, T>();
+  const responses = new Map<VerifierKey, T>();
   const failures = new Map<KnownWitness, HoldfastError>();
   const askOne = async (witness: KnownWitness): Promise<void> => {
     try {
       const post = postTo(witness, fetch, signal);
-      answers.set(witness.key, await abortable(ask(witness, post), signal));
+      responses.set(witness.key, await abortable(ask(witness, post), signal));
       failures.delete(witness);
     } catch (error) {
       failures.set(witness, reasonOf(error));
@@ -65,12 +75,12 @@ export async function askWitnesses<T>(
   };
   const result = Promise.withResolvers<readonly T[]>();
   const decide = (): void => {
-    if (isQuorum(quorum, new Set(answers.keys()))) {
-      result.resolve([...answers.values()]);
+    if (isQuorum(quorum, new Set(responses.keys()))) {
+      result.resolve([...responses.values()]);
       return;
     }
     const code = agreedRejection({ witnesses, quorum }, failures);
-    if (!code && answers.size + failures.size < witnesses.length) return;
+    if (!code && responses.size + failures.size < witnesses.length) return;
     const reasons = [...failures].map(([{ name }, { message }]) => `${name}: ${message}`).sort();
     const text = `Too few witnesses signed (${reasons.map((one) => one.replace(/\.$/, '')).join('; ')}).`;
     result.reject(options.signal?.reason ?? new HoldfastError(code ?? 'unavailable', text));
@@ -96,7 +106,9 @@ export async function askWitnesses<T>(
   }
 }
 
-/** For a long exchange with one witness: each request has its own time limit. */
+/**
+ * Returns a function for sending a series of requests to one witness, each with its own timeout.
+ */
 export function connectWitness(
   witness: KnownWitness,
   {
@@ -153,10 +165,13 @@ export async function postText(
       .replace(/\p{Cc}/gu, ' ')
       .trim()
       .slice(0, REASON_LENGTH_MAX) || `It responded with HTTP ${response.status}.`;
-  throw new HoldfastError(REFUSALS[response.status] ?? 'unavailable', why);
+  throw new HoldfastError(REJECTIONS[response.status] ?? 'unavailable', why);
 }
 
-/** Prefers the message of the error's cause, because `fetch` itself only reports that it has failed. */
+/**
+ * Converts an error to a `HoldfastError`. Uses the message from the error's cause if there is one,
+ * because `fetch` itself only says "fetch failed."
+ */
 function reasonOf(error: unknown): HoldfastError {
   if (HoldfastError.is(error)) return error;
   const { cause, message } = error as Error;
@@ -166,12 +181,14 @@ function reasonOf(error: unknown): HoldfastError {
   );
 }
 
-/** A refusal by so many witnesses that the others are no quorum. */
+/**
+ * Returns an error code if so many witnesses rejected with it that the rest can't form a quorum.
+ */
 function agreedRejection(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
   failures: ReadonlyMap<KnownWitness, HoldfastError>,
 ): ErrorCode | undefined {
-  return Object.values(REFUSALS).find((code) => {
+  return Object.values(REJECTIONS).find((code) => {
     const others = witnesses.filter((witness) => failures.get(witness)?.code !== code);
     return !isQuorum(quorum, new Set(others.map(({ key }) => key)));
   });

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { fromBase64, fromBase64url, toBase64, toBase64url } from './base64.ts';
 
-it('decodes what it encoded', async () => {
+it('decodes base64 and base64url back to the original bytes', async () => {
   await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       expect(fromBase64(toBase64(bytes))).toEqual(Buffer.from(bytes));

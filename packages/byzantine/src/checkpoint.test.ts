@@ -30,18 +30,18 @@ test.each([
   ['a short root', `example.com/log\n5\n${SHORT_HASH}\n`],
   ['a root without padding', `example.com/log\n5\n${HASH.slice(0, -1)}\n`],
   ['an empty extension line', `example.com/log\n5\n${HASH}\n\nmore\n`],
-])('a checkpoint with %s is refused', (_, text) => {
+])('a checkpoint with %s is rejected', (_, text) => {
   expect(() => parseCheckpoint(signed(text))).toThrow(invalid('not a log checkpoint'));
 });
 
-test('a size is a decimal number without leading zeros, and is never rounded', () => {
+test('parseSize only accepts safe integers written in decimal without leading zeros', () => {
   expect(['0', '10', '9007199254740991'].map(parseSize)).toEqual([0, 10, 2 ** 53 - 1]);
   for (const text of ['', '05', '-1', '+1', '1.0', '1e3', '0x10', ' 1', '9007199254740992']) {
     expect(() => parseSize(text), text).toThrow(invalid('not a valid entry count'));
   }
 });
 
-test('a proof has at most 63 hashes of 32 bytes', () => {
+test('parseHashes accepts up to 63 hashes, each 32 bytes long', () => {
   const lines = (count: number): string[] => new Array<string>(count).fill(HASH);
   expect(parseHashes(lines(63))).toHaveLength(63);
   for (const wrong of [lines(64), [HASH, SHORT_HASH], [HASH, '?']]) {
@@ -49,7 +49,7 @@ test('a proof has at most 63 hashes of 32 bytes', () => {
   }
 });
 
-test('a proof file is read and written as c2sp.org/tlog-proof defines it', () => {
+test('reads and writes proof files in the c2sp.org/tlog-proof format', () => {
   const proof = parseProofFile(PROOF);
   expect(proof).toMatchObject({ index: 3, checkpoint: { origin: 'example.com/log', size: 5 } });
   expect(toBase64(proof.extra!)).toBe(toBase64(utf8('paid')));
@@ -66,6 +66,6 @@ test.each([
   ['no index', PROOF.replace('index 3\n', ''), '"index" line'],
   ['a negative index', PROOF.replace('index 3', 'index -3'), '"index" line'],
   ['a leading zero in its index', PROOF.replace('index 3', 'index 03'), 'not a valid entry count'],
-])('a proof file with %s is refused', (_, text, why) => {
+])('a proof file with %s is rejected', (_, text, why) => {
   expect(() => parseProofFile(text)).toThrow(invalid(why));
 });

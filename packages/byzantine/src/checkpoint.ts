@@ -25,7 +25,7 @@ export interface ProofFile {
   readonly index: number;
   readonly hashes: readonly Bytes[];
   readonly checkpoint: Checkpoint;
-  /** Data without a signature, from which the entry can be computed. */
+  /** Unsigned data that a verifier can use to compute the log entry. */
   readonly extra?: Bytes | undefined;
 }
 
@@ -33,7 +33,10 @@ export function writeCheckpointText(origin: string, { size, root }: TreeHead): s
   return `${origin}\n${size}\n${toBase64(root)}\n`;
 }
 
-/** Errors: `invalid-argument`. */
+/**
+ * Parses a checkpoint without verifying its signatures. Throws `invalid-argument` if it's
+ * malformed.
+ */
 export function parseCheckpoint(text: string): Checkpoint {
   const note = parseNote(text);
   const [origin = '', size = '', encoded = '', ...more] = note.text.split('\n');
@@ -45,14 +48,14 @@ export function parseCheckpoint(text: string): Checkpoint {
   return { origin, size: parseSize(size), root, note };
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses a log's entry count. Throws `invalid-argument` if it's malformed or too large. */
 export function parseSize(text: string): number {
   const size = NUMBER.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(size)) return size;
   throw invalidArgument(`${JSON.stringify(text)} is not a valid entry count.`);
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses a proof's hashes. Throws `invalid-argument` if one is malformed or there are too many. */
 export function parseHashes(lines: readonly string[]): Bytes[] {
   const hashes = lines.map((line) => fromBase64(line));
   const areHashes = hashes.every((hash): hash is Bytes => hash?.length === HASH_BYTES);
@@ -60,7 +63,9 @@ export function parseHashes(lines: readonly string[]): Bytes[] {
   throw invalidArgument('The proof has too many lines, or a line that is not a hash.');
 }
 
-/** `checkpoint` is the signed note. */
+/**
+ * Formats a proof file. `checkpoint` is the full text of the checkpoint, including its signatures.
+ */
 export function writeProofFile(
   { index, hashes, extra }: Omit<ProofFile, 'checkpoint'>,
   checkpoint: string,
@@ -69,7 +74,7 @@ export function writeProofFile(
   return [...head, ...hashes.map(toBase64), '', checkpoint].join('\n');
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses a proof file without verifying it. Throws `invalid-argument` if it's malformed. */
 export function parseProofFile(text: string): ProofFile {
   const end = text.indexOf('\n\n');
   const [version, ...lines] = text.slice(0, end).split('\n');

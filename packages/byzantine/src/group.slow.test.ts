@@ -26,20 +26,20 @@ async function join(name?: 'alice' | 'bob', policy?: string) {
   return { locks, witnesses, lock: locks.createLock('a', { witnesses }) };
 }
 
-async function pass<T>(ms: number, work?: Promise<T>): Promise<T | undefined> {
-  work?.catch(() => {});
+async function pass<T>(ms: number, promise?: Promise<T>): Promise<T | undefined> {
+  promise?.catch(() => {});
   for (let left = ms; left > 0; left -= 50) {
     await turn();
     clock.advance(50);
   }
-  return await work;
+  return await promise;
 }
 
 function silence(names: string): void {
   group.network = (sent) => (names.includes(sent.to) ? new Promise(() => {}) : group.deliver(sent));
 }
 
-test('holders exclude each other beyond one lease, although their backends do not', async () => {
+test('witnesses keep a second holder out across renewals, even if its backend grants it the lock', async () => {
   const [alice, bob] = [await join('alice'), await join('bob')];
   const grant = await alice.lock.acquire();
   await pass(30_000);
@@ -55,7 +55,7 @@ test('holders exclude each other beyond one lease, although their backends do no
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
 });
 
-test('a leader survives one unresponsive witness at a time, and stops first if two are unresponsive', async () => {
+test('a leader survives one unresponsive witness, but steps down before its certificate expires if two are unresponsive', async () => {
   const { locks, witnesses } = await join('alice');
   silence('a');
   const leadership = await locks.election('a', { witnesses }).campaign();
@@ -71,13 +71,13 @@ test('a leader survives one unresponsive witness at a time, and stops first if t
   expect(leadership.signal.reason.message).toContain("didn't renew");
 });
 
-test('a pause ends the grant before any timer has fired', async () => {
+test("a holder that's paused past its deadline loses the lock even before any timer fires", async () => {
   const grant = await (await join('alice')).lock.acquire({ ttl: '1h' });
   clock.skip(59_000);
   expect(grant.ensureHeld).toThrow("didn't renew");
 });
 
-test.each(['held', 'not answered yet'])(
+test.each(['held', 'still being requested'])(
   'closing the client waits for the release of a lease that is %s',
   async (state) => {
     const { locks, lock } = await join('alice');
@@ -98,9 +98,9 @@ test.each(['held', 'not answered yet'])(
   },
 );
 
-test('holders that split the votes get the lock in turn', async () => {
+test("two holders that split the witnesses' votes each get the lock eventually", async () => {
   let requests = 0;
-  // Alice reaches a and b, and Bob c and d.
+  // Split the first round of votes: Alice only reaches witnesses a and b, and Bob reaches c and d.
   group.network = async (sent) =>
     ++requests > 2 && requests <= 6 ? new Response('', { status: 503 }) : group.deliver(sent);
   const holders = [await join('alice'), await join('bob')];
@@ -111,10 +111,10 @@ test('holders that split the votes get the lock in turn', async () => {
   expect(new Set(tokens).size).toBe(2);
 });
 
-test('a silent witness delays no request that arrives just as the last lease ends', async () => {
+test("an unresponsive witness doesn't delay a request that arrives just as the previous lease expires", async () => {
   const [alice, bob] = [await join('alice'), await join('bob')];
   const grant = await alice.lock.acquire({ ttl: '6s' });
-  // Only b keeps its vote, for the lease and one second.
+  // Witness b misses the release, so it keeps its vote until one second after the lease expires.
   silence('b');
   await pass(6_900, grant.release());
   silence('a');
@@ -123,26 +123,29 @@ test('a silent witness delays no request that arrives just as the last lease end
   expect(await pass(5_000, waiting)).toBeLessThan(500);
 });
 
-test('a witness that refuses is asked no more once slower ones have signed', async () => {
+test('a holder stops retrying a witness that rejects it once slower witnesses form a quorum', async () => {
   const { lock } = await join('alice');
-  let refusals = 0;
+  let rejections = 0;
   group.network = async (sent) => {
     if (sent.to !== 'a') return await sleep(clock, 1_000).then(() => group.deliver(sent));
-    refusals++;
+    rejections++;
     return new Response('no', { status: 409 });
   };
-  const granted = lock.acquire().then(() => refusals);
-  expect(await pass(2_000, granted)).toBe(refusals);
+  const granted = lock.acquire().then(() => rejections);
+  expect(await pass(2_000, granted)).toBe(rejections);
 });
 
-test.each([200, 403, 409])('one liar that answers %d stops no holder', async (status) => {
-  group.network = async (sent) =>
-    sent.to === 'a' ? new Response('AAAA', { status }) : group.deliver(sent);
-  const { certification } = await (await join('alice')).lock.acquire();
-  await group.open().verify(certification!.certificate);
-});
+test.each([200, 403, 409])(
+  'a holder gets its lock even if one Byzantine witness responds with HTTP %d',
+  async (status) => {
+    group.network = async (sent) =>
+      sent.to === 'a' ? new Response('AAAA', { status }) : group.deliver(sent);
+    const { certification } = await (await join('alice')).lock.acquire();
+    await group.open().verify(certification!.certificate);
+  },
+);
 
-test('a signature counts once, and only for a holder that the policy lists for the lock', async () => {
+test("rejects a certificate that repeats signatures, or whose holder isn't allowed to hold the lock", async () => {
   const { certificate } = (await (await join('alice')).lock.acquire()).certification!;
   const [version, claims, encoded] = certificate.split('.');
   const two = Buffer.from(encoded!, 'base64url').subarray(68);
@@ -157,7 +160,7 @@ test('a signature counts once, and only for a holder that the policy lists for t
   for (const name of ['ab', 'a/1']) await locks.acquire(name, { witnesses });
 });
 
-test('mistakes in the setup are named', async () => {
+test("explains what's wrong with an invalid quorum, key, or witnesses option", async () => {
   expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow(
     'Require at least 3',
   );

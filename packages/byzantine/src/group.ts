@@ -55,9 +55,9 @@ export async function openWitnesses(
   return new WitnessGroup(parsePolicy(await readText(policy, 'policy')), { ...rest, holder });
 }
 
-/** Errors: `invalid-argument`. */
+/** Reads a policy or key file. Throws `invalid-argument` if it can't be read. */
 export async function readText(file: string | URL, what: string): Promise<string> {
-  // The error of `readFile` would show the secret.
+  // If the caller passed a key instead of a path, the error from `readFile` would leak that secret.
   if (/^\s*PRIVATE\+KEY|\n/.test(`${file}`))
     throw invalidArgument(`${what} must be the path of a file, not its content.`);
   return await readFile(file, 'utf8').catch((error) => {
@@ -65,7 +65,7 @@ export async function readText(file: string | URL, what: string): Promise<string
   });
 }
 
-/** Errors: `invalid-argument`. @internal */
+/** Checks that `witnesses` came from `openWitnesses`, or throws `invalid-argument`. @internal */
 export function requireGroup(witnesses: Witnesses): WitnessGroup {
   if (witnesses instanceof WitnessGroup) return witnesses;
   throw invalidArgument('witnesses must be the result of `await openWitnesses(…)`.');
@@ -93,7 +93,10 @@ export class WitnessGroup implements Witnesses {
     this.#certificates = new CertificateVerifier(policy);
   }
 
-  /** Votes may be split between holders. Each then releases its votes, pauses at random, and asks with a higher token. */
+  /**
+   * Gets a lease signed by a quorum. Competing holders can split the vote, so after a failed
+   * attempt we release our votes, back off for a random time, and retry with a higher token.
+   */
   async certify(
     { lock, ttlMs, wait, onAttempt, onRetry }: CertifyRequest,
     signal: AbortSignal,

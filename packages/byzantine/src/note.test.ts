@@ -1,3 +1,5 @@
+/** Tests parsing, signing, and verifying signed notes. */
+
 import { expect, test } from 'vitest';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
 import {
@@ -10,14 +12,14 @@ import {
   WITNESS_KEY,
 } from './note.ts';
 
-/** The example of the specification. */
+/** The example key and note from c2sp.org/signed-note. */
 const KEY = 'example.com/foo+530d903a+AekyeRrm56hApGFkyQR4ZCbV54Id2LKaANYcrnKv3U2k';
 const NOTE = `This is an example message.
 
 — example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=
 `;
 
-test('the example of the specification holds, and no altered one', () => {
+test("verifies the specification's example note, and rejects an altered note or key", () => {
   const key = parseVerifierKey(KEY);
   expect(key.text).toBe(KEY);
   expect(verifyNote(parseNote(NOTE), [key])).toHaveLength(1);
@@ -30,7 +32,7 @@ test('the example of the specification holds, and no altered one', () => {
   }
 });
 
-test('a witness signs the text with the time, and unknown keys are ignored', () => {
+test("verifyNote returns a witness's timestamp, and ignores signatures from unknown keys", () => {
   const witness = signerKey('w.example/1', WITNESS_KEY, generateEd25519());
   const log = signerKey('example.com/log', LOG_KEY, generateEd25519());
   const text = 'example.com/log\n0\n47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n';
@@ -41,7 +43,7 @@ test('a witness signs the text with the time, and unknown keys are ignored', () 
   ]);
   expect(verifyNote(note, [log, witness])).toHaveLength(2);
   expect(verifyNote(note, [parseVerifierKey(KEY)])).toEqual([]);
-  // A signature repeated is one signature.
+  // A repeated signature only counts once.
   expect(verifyNote(parseNote(`${text}\n${lines[0]}\n${lines[0]}\n`), [log])).toHaveLength(1);
 });
 
@@ -50,7 +52,7 @@ test.each([
   ['no empty line', `text\n${NOTE.split('\n')[2]}\n`],
   ['a control character', NOTE.replace('This', 'Th\tis')],
   ['a missing line feed', NOTE.slice(0, -1)],
-  ['other base64', NOTE.replace('aQM=', 'aQN=')],
-])('a note with %s is refused', (_, text) => {
+  ['noncanonical base64', NOTE.replace('aQM=', 'aQN=')],
+])('a note with %s is rejected', (_, text) => {
   expect(() => parseNote(text)).toThrow('note');
 });

@@ -36,13 +36,13 @@ export const WITNESS_KEY = 4;
 const SIGNATURES_MAX = 100;
 const ID_BYTES = 4;
 const TIME_BYTES = 8;
-/** What comes before the 32 bytes of a secret Ed25519 key (RFC 8410). */
+/** The PKCS #8 header that precedes the 32 bytes of a secret Ed25519 key (RFC 8410). */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 
 export interface VerifierKey {
   readonly name: string;
   readonly type: KeyType;
-  /** 32 bits. Name and id together identify the key in signature lines. */
+  /** A 32-bit key ID. Signature lines identify a key by its name and ID together. */
   readonly id: number;
   /** `NAME+ID+KEY`, as in policy files. */
   readonly text: string;
@@ -54,7 +54,7 @@ export interface SignerKey extends VerifierKey {
 }
 
 export interface Note {
-  /** Ends with a line feed. */
+  /** The signed text, which ends with a newline. */
   readonly text: string;
   readonly signatures: readonly NoteSignature[];
 }
@@ -66,7 +66,7 @@ interface NoteSignature {
   readonly bytes: Bytes;
 }
 
-/** A valid signature of a known key. */
+/** A valid signature from a known key. */
 export interface Signed {
   readonly by: VerifierKey;
   readonly line: string;
@@ -74,7 +74,9 @@ export interface Signed {
   readonly atSeconds?: number;
 }
 
-/** Errors: `invalid-argument` for a name with spaces or `+`. */
+/**
+ * Creates a signing key. Throws `invalid-argument` if the name is empty or contains spaces or `+`.
+ */
 export function signerKey(name: string, type: KeyType, pair: Ed25519Pair): SignerKey {
   const { public: x, secret: d } = pair;
   const known = verifierKey(name, type, Buffer.from(x, 'base64url'));
@@ -82,14 +84,14 @@ export function signerKey(name: string, type: KeyType, pair: Ed25519Pair): Signe
   return { ...known, secret: createPrivateKey({ key: jwk, format: 'jwk' }) };
 }
 
-/** Makes a key for a holder or a log. Returns the content of its file, in the format of Go's `sumdb/note`. */
+/** Generates a secret key for a holder or a log, in the file format that Go's `sumdb/note` uses. */
 export function generateSecretKey(name: string): string {
   const pair = generateEd25519();
   const typed = concatBytes(Uint8Array.of(LOG_KEY), Buffer.from(pair.secret, 'base64url'));
   return `PRIVATE+KEY+${name}+${hex(signerKey(name, LOG_KEY, pair).id)}+${toBase64(typed)}\n`;
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses the content of a secret key file. Throws `invalid-argument` if it's malformed. */
 export function parseSecretKey(text: string): SignerKey {
   const [, name = '', id, encoded = ''] =
     /^PRIVATE\+KEY\+([^+]+)\+(\w+)\+(.+)$/.exec(text.trim()) ?? [];
@@ -107,7 +109,7 @@ export function parseSecretKey(text: string): SignerKey {
   throw invalidArgument('This is not a secret key. Use a file created by "holdfast witness key".');
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses a public key in the form `NAME+ID+KEY`. Throws `invalid-argument` if it's malformed. */
 export function parseVerifierKey(text: string): VerifierKey {
   const [, name = '', id, encoded = ''] = /^([^+]+)\+([0-9a-f]{8})\+(.+)$/.exec(text) ?? [];
   const material = fromBase64(encoded);
@@ -119,7 +121,9 @@ export function parseVerifierKey(text: string): VerifierKey {
   throw invalidArgument(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY.`);
 }
 
-/** Errors: `invalid-argument`. */
+/**
+ * Throws `invalid-argument` if a key name is empty or has whitespace, control characters, or `+`.
+ */
 export function checkKeyName(name: string): void {
   if (name === '' || !name.isWellFormed() || /[\s\p{Cc}+]/u.test(name)) {
     throw invalidArgument(
@@ -138,7 +142,7 @@ function verifierKey(name: string, type: KeyType, material: Bytes): VerifierKey 
   return { name, type, id, text, key: createPublicKey({ key: jwk, format: 'jwk' }) };
 }
 
-/** Errors: `invalid-argument`. */
+/** Parses a note without verifying its signatures. Throws `invalid-argument` if it's malformed. */
 export function parseNote(note: string): Note {
   const end = note.lastIndexOf('\n\n') + 1;
   const text = note.slice(0, end);
@@ -169,8 +173,8 @@ export function signNote(text: string, signer: SignerKey, atSeconds = 0): string
 }
 
 /**
- * Returns the valid signatures of known keys, one for each key. Signatures of unknown keys are ignored. Errors:
- * `invalid-proof` if the signature of a known key is wrong.
+ * Returns one verified signature for each of `keys` that signed the note, and ignores signatures
+ * from other keys. Throws `invalid-proof` if a signature from one of `keys` is invalid.
  */
 export function verifyNote({ text, signatures }: Note, keys: readonly VerifierKey[]): Signed[] {
   const valid = new Map<VerifierKey, Signed>();

@@ -1,3 +1,5 @@
+/** Tests parsing policy files and checking their quorums. */
+
 import { expect, test } from 'vitest';
 import { generateEd25519 } from '../../holdfast/src/base/node/ed25519.ts';
 import { parseCheckpoint, writeCheckpointText } from './checkpoint.ts';
@@ -10,7 +12,7 @@ const [x1, x2, x3, y1, y2] = ['x1', 'x2', 'x3', 'y1', 'y2'].map((name) =>
   signerKey(`${name}.example`, WITNESS_KEY, generateEd25519()),
 ) as [SignerKey, SignerKey, SignerKey, SignerKey, SignerKey];
 
-/** The example of the specification. */
+/** The example policy from c2sp.org/tlog-policy. */
 const POLICY = `# two organizations
 log ${log.text}
 
@@ -33,12 +35,12 @@ function signedBy(...signers: readonly SignerKey[]) {
   return parseCheckpoint(`${text}\n${lines.join('')}`);
 }
 
-test('a checkpoint needs the log, and a quorum of nested groups', () => {
+test('a checkpoint needs signatures from the log and from a quorum of the nested witness groups', () => {
   const policy = parsePolicy(POLICY);
   expect(policy.witnesses[1]!.url).toBe('https://x2.example');
   expect(verifyCheckpoint(signedBy(log, x1, x3, y2), log, policy)).toHaveLength(1 + 3);
-  const refused = [[log, x1, x2, x3], [log, x1, y1, y2], [x1, x3, y2], [log]];
-  for (const signers of refused) {
+  const rejected = [[log, x1, x2, x3], [log, x1, y1, y2], [x1, x3, y2], [log]];
+  for (const signers of rejected) {
     expect(() => verifyCheckpoint(signedBy(...signers), log, policy)).toThrow('signed');
   }
   const none = parsePolicy(`log ${log.text}\nquorum none`);
@@ -49,16 +51,20 @@ test.each([
   ['no quorum', POLICY.replace('quorum X-and-Y', ''), 'missing a "quorum NAME" line'],
   ['two quorums', `${POLICY}quorum X1`, 'line 15'],
   ['an unknown member', POLICY.replace('any Y1 Y2', 'any Y1 Y3'), 'Y3 is not defined'],
-  ['a member of two groups', POLICY.replace('any Y1 Y2', 'any Y1 X1'), 'X1 is already a member'],
-  ['a name twice', POLICY.replace('witness Y2', 'witness Y1'), 'Y1 is in use'],
-  ['a key twice', POLICY.replace(y2.text, y1.text), 'already listed'],
-  ['a log as a witness', POLICY.replace(y2.text, log.text), 'is a log or holder key'],
-  ['more than all members', POLICY.replace('2 X1 X2 X3', '4 X1 X2 X3'), '4 of 3'],
+  ['a witness in two groups', POLICY.replace('any Y1 Y2', 'any Y1 X1'), 'X1 is already a member'],
+  ['a duplicate name', POLICY.replace('witness Y2', 'witness Y1'), 'Y1 is in use'],
+  ['a duplicate key', POLICY.replace(y2.text, y1.text), 'already listed'],
+  ["a log's key on a witness line", POLICY.replace(y2.text, log.text), 'is a log or holder key'],
+  [
+    'a group that requires more members than it has',
+    POLICY.replace('2 X1 X2 X3', '4 X1 X2 X3'),
+    '4 of 3',
+  ],
   ['a control character', POLICY.replaceAll('\n', '\r\n'), 'control character'],
-  ['a time behind the clocks', `${POLICY}ahead -60`, 'not expected'],
-  ['two times', `${POLICY}ahead 60\nahead 120`, 'line 16'],
-  ['another line', `${POLICY}witnesses 3`, 'not expected'],
-])('a policy with %s is refused', (_, policy, why) => {
+  ['a negative "ahead" line', `${POLICY}ahead -60`, 'not expected'],
+  ['two "ahead" lines', `${POLICY}ahead 60\nahead 120`, 'line 16'],
+  ['an unknown kind of line', `${POLICY}witnesses 3`, 'not expected'],
+])('a policy with %s is rejected', (_, policy, why) => {
   expect(() => parsePolicy(policy)).toThrow(why);
 });
 

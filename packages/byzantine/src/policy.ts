@@ -40,7 +40,7 @@ import {
 export interface KnownWitness {
   readonly name: string;
   readonly key: VerifierKey;
-  /** Without a slash at its end. */
+  /** The witness's base URL, without a trailing slash. */
   readonly url: string | undefined;
 }
 
@@ -53,16 +53,16 @@ export interface Group {
 
 interface KnownHolder {
   readonly key: VerifierKey;
-  /** A `*` at the end stands for any rest. */
+  /** The locks that this holder may acquire. A trailing `*` matches any suffix. */
   readonly locks: readonly string[];
 }
 
-/** A log of file metadata. Witnesses sign its checkpoints only for valid commits. */
+/** A policy's `files` line, which defines a file metadata log. */
 export interface FilesLine {
   readonly key: VerifierKey;
-  /** The lock of a file, as for `guardFiles`. */
+  /** The pattern that maps a file's path to its lock, in the same format that `guardFiles` uses. */
   readonly lock: string;
-  /** Rises with each successor of the log, see `nextGeneration`. */
+  /** Increases each time the log is replaced by a successor (see `nextGeneration`). */
   readonly generation: number;
   /** The root of the trie before the first commit. */
   readonly root: string;
@@ -77,17 +77,20 @@ export interface Policy {
   readonly quorum: Group;
   /** If set, holders get certificates with one signature instead of a list. */
   readonly threshold: ThresholdKey | undefined;
-  /** See `groupTime`. */
+  /** How far the group's time runs ahead of the wall clock (see `groupTime`). */
   readonly aheadMs: number;
   /** Whether the policy has a `tolerate 0` line. */
   readonly isToleranceWaived: boolean;
 }
 
 const NONE = 'none';
-/** The name of a group becomes a part of the name that guards store. */
+/** A group's name is limited because it becomes part of the backend ID that guards store. */
 const GROUP_NAME_LENGTH_MAX = 50;
 
-/** Errors: `invalid-argument` with the number of the line. */
+/**
+ * Parses a policy file. Throws `invalid-argument` if it's invalid, with the line number if one
+ * applies.
+ */
 export function parsePolicy(text: string): Policy {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the format forbids them
   if (/[\0-\x08\x0b-\x1f\x7f]/.test(text))
@@ -171,7 +174,8 @@ class PolicyReader {
 
   end(): Policy {
     if (!this.#quorum) throw invalidArgument('The policy is missing a "quorum NAME" line.');
-    // `add-checkpoint` would sign its checkpoints without a check of the commits.
+    // With a `log` line, `add-checkpoint` would sign the log's checkpoints without validating its
+    // commits.
     if (this.#files.some(({ id }) => this.#logs.some(({ name }) => name.endsWith(`/${id}`))))
       throw invalidArgument('A log with a "files" line can\'t also have a "log" line.');
     const threshold = this.#threshold;
@@ -211,7 +215,9 @@ class PolicyReader {
     throw invalidArgument(`${name} is not defined on an earlier line.`);
   }
 
-  /** A witness in several groups would count several times. */
+  /**
+   * Claims a member for a group. It can only join one, or its signature would count more than once.
+   */
   #takeMember(name: string): KnownWitness | Group {
     if (this.#members.has(name)) throw invalidArgument(`${name} is already a member of a group.`);
     this.#members.add(name);
@@ -248,7 +254,10 @@ export function groupTime({ aheadMs }: Policy, clock: Clock): number {
   return clock.wall() + aheadMs;
 }
 
-/** Errors: `permission-denied`. */
+/**
+ * Returns a holder's public key. Throws `permission-denied` if the claims are for another group, or
+ * if the policy doesn't allow this holder to hold the lock.
+ */
 export function findHolder(
   { holders, quorum }: Policy,
   { group, holder, lock }: Pick<LeaseClaims, 'group' | 'holder' | 'lock'>,
@@ -288,7 +297,10 @@ export function requiredSigners(policy: Policy): number {
   return needed;
 }
 
-/** Two quorums must share an honest witness, as long as fewer than a third of the witnesses lie. */
+/**
+ * Checks that any two quorums share an honest witness, assuming that fewer than a third of the
+ * witnesses are Byzantine.
+ */
 function checkQuorumSize(needed: number, { witnesses, isToleranceWaived }: Policy): void {
   const { length: count } = witnesses;
   const liars = Math.floor((count - 1) / 3);
@@ -318,7 +330,10 @@ export function isQuorum({ needed, members }: Group, signers: ReadonlySet<Verifi
   return members.filter(hasSigned).length >= needed;
 }
 
-/** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `invalid-proof`. */
+/**
+ * Verifies a checkpoint, and returns the log's signature followed by the witnesses' signatures.
+ * Throws `invalid-proof` unless both the log and a quorum of witnesses signed it.
+ */
 export function verifyCheckpoint({ note }: Checkpoint, log: VerifierKey, policy: Policy): Signed[] {
   const [own] = verifyNote(note, [log]);
   if (!own)

@@ -14,7 +14,10 @@ import { verifyNote } from './note.ts';
 import { EMPTY_TREE, isConsistent } from './tree.ts';
 import type { Witness } from './witness.ts';
 
-/** Room for a commit with its proof, or a checkpoint with 16 large signatures. */
+/**
+ * The size limit for a request. It fits a commit with its proof, or a checkpoint with 16 large
+ * signatures.
+ */
 export const BODY_BYTES_MAX = 131_072;
 
 export interface WitnessResponse {
@@ -23,8 +26,8 @@ export interface WitnessResponse {
   readonly type?: string;
 }
 
-/** A refusal with the status that the protocol prescribes. */
-class Refusal extends Error {
+/** An error that carries the HTTP status required by the witness protocol. */
+class ProtocolError extends Error {
   readonly status: number;
   readonly type: string | undefined;
 
@@ -55,7 +58,9 @@ const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise
   '/get-leaves': handleGetLeaves,
 };
 
-/** Never throws. */
+/**
+ * Handles one request to a witness. Errors are returned as HTTP responses instead of being thrown.
+ */
 export async function handleRequest(
   witness: Witness,
   { method, path, body }: { readonly method: string; readonly path: string; readonly body: string },
@@ -66,14 +71,14 @@ export async function handleRequest(
       return { status: 200, text: await POSTS[path]!(witness, body) };
     const found = method === 'GET' && hash ? await witness.checkpoint(hash) : undefined;
     if (found !== undefined) return { status: 200, text: found };
-    throw new Refusal(404, 'Not found.');
+    throw new ProtocolError(404, 'Not found.');
   } catch (error) {
     return toErrorResponse(error);
   }
 }
 
 export function toErrorResponse(error: unknown): WitnessResponse {
-  if (error instanceof Refusal) {
+  if (error instanceof ProtocolError) {
     const { status, type, message } = error;
     return { status, text: `${message}\n`, ...(type ? { type } : {}) };
   }
@@ -85,7 +90,7 @@ async function addCheckpoint(witness: Witness, body: string): Promise<string> {
   const end = body.indexOf('\n\n');
   const [first = '', ...lines] = body.slice(0, end).split('\n');
   if (end < 0 || !first.startsWith('old '))
-    throw new Refusal(
+    throw new ProtocolError(
       400,
       'The request must start with an "old SIZE" line and have a blank line before the checkpoint.',
     );
@@ -94,19 +99,20 @@ async function addCheckpoint(witness: Witness, body: string): Promise<string> {
   const checkpoint = parseCheckpoint(body.slice(end + 2));
   const { origin, size, note } = checkpoint;
   const keys = witness.policy.logs.filter(({ name }) => name === origin);
-  if (keys.length === 0) throw new Refusal(404, `This witness doesn't know the log ${origin}.`);
+  if (keys.length === 0)
+    throw new ProtocolError(404, `This witness doesn't know the log ${origin}.`);
   const [signed] = verifyNote(note, keys);
-  if (!signed) throw new Refusal(403, "The log hasn't signed this checkpoint.");
+  if (!signed) throw new ProtocolError(403, "The log hasn't signed this checkpoint.");
   if (old > size)
-    throw new Refusal(
+    throw new ProtocolError(
       400,
       `The checkpoint has ${size} entries, which is less than the old size of ${old}.`,
     );
   const ensureFollows = (text: string | undefined): void => {
     const last = text === undefined ? EMPTY_TREE : parseCheckpoint(text);
-    if (last.size !== old) throw new Refusal(409, `${last.size}`, 'text/x.tlog.size');
+    if (last.size !== old) throw new ProtocolError(409, `${last.size}`, 'text/x.tlog.size');
     if (isConsistent(last, checkpoint, proof)) return;
-    throw new Refusal(
+    throw new ProtocolError(
       422,
       "The proof doesn't show that this checkpoint extends the last one that was signed.",
     );

@@ -21,7 +21,7 @@ const TIMES = {
   keepAliveTimeout: 60_000,
 };
 
-/** The server does not listen yet. */
+/** Creates the HTTP or HTTPS server for a witness. The caller has to start listening. */
 export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
   return textServer((asked) => handleRequest(witness, asked), tls);
 }
@@ -41,7 +41,7 @@ function textServer(respond: Respond, tls?: TlsOptions): Server {
         response.writeHead(status, { 'content-type': type });
         response.end(text);
       })
-      // The client has gone.
+      // Reading the request failed because the client disconnected.
       .catch(() => response.destroy());
   };
   const server = tls ? createTlsServer({ ...TIMES, ...tls }, handle) : createServer(TIMES, handle);
@@ -69,12 +69,14 @@ async function serve(request: IncomingMessage, handle: Respond): Promise<Witness
   let length = 0;
   for await (const part of request as AsyncIterable<Buffer>) {
     length += part.length;
-    // The excess is read too. Closing during an upload resets the connection, which may lose the refusal.
+    // Keep reading past the limit and discard the rest. Closing during an upload would reset the
+    // connection, and the client might never see our error.
     if (length <= BODY_BYTES_MAX) parts.push(part);
   }
   if (length > BODY_BYTES_MAX) return { status: 413, text: 'The request is too long.\n' };
   try {
-    // Decode strictly. Otherwise invalid UTF-8 would be replaced, and the witness would sign a different text.
+    // Decode strictly. Otherwise, invalid UTF-8 would be replaced, and the witness would sign
+    // something other than what it was sent.
     const body = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
       concatBytes(...parts),
     );

@@ -29,7 +29,7 @@ export type Plan = Pick<WriteOperation, 'expect' | 'changes'>;
 interface StoredKey {
   readonly name: string;
   readonly pair: Ed25519Pair;
-  /** The only epoch in which the key signs. */
+  /** The store's epoch when the key was created. The key can't be used in any other epoch. */
   readonly epoch: string;
 }
 
@@ -45,8 +45,9 @@ export class SignerStore {
   }
 
   /**
-   * Opens the store. If it is empty, creates a key, which requires `name`. Errors: `unsupported` if the store
-   * was copied or restored; `invalid-argument` if it has another name.
+   * Opens the store, and creates a key called `name` if it's empty. Throws `unsupported` if the
+   * store was copied or restored, and `invalid-argument` if `name` is needed but missing, or
+   * doesn't match the stored key.
    */
   static async open(backend: Backend, type: KeyType, name?: string): Promise<SignerStore> {
     const locks = await connect(backend, { log: () => {} });
@@ -77,7 +78,10 @@ export class SignerStore {
     return (await this.read({ exactly: [key] })).items[0];
   }
 
-  /** Applies and returns the result of `plan`. Calls it again if a concurrent request has changed the data. */
+  /**
+   * Calls `plan`, applies the write that it returns, and returns that write. If a concurrent
+   * request changed the data first, it calls `plan` again.
+   */
   async change<P extends Plan>(plan: () => Promise<P | undefined>): Promise<P | undefined> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();
@@ -89,7 +93,7 @@ export class SignerStore {
     );
   }
 
-  /** Leaves the backend open. */
+  /** Closes the store, but leaves its backend open. */
   close(): Promise<void> {
     return this.#locks.close();
   }
@@ -105,7 +109,7 @@ async function createKeyIfEmpty(
   if (name === undefined)
     throw invalidArgument('A new key needs a name, such as witness.example/one.');
   const stored: StoredKey = { name, pair: generateEd25519(), epoch };
-  // Refuses an unsuitable name before it is stored.
+  // This throws if the name is invalid, so we never store a key that we can't load.
   signerKey(name, type, stored.pair);
   const changes = [put(SIGNER_KEY, JSON.stringify(stored))];
   await applyPlan(locks, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, epoch);
@@ -116,7 +120,7 @@ export function readRecords(locks: LockClient, query: Query): Promise<Page<Store
   return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
 }
 
-/** Returns false after a conflict. */
+/** Applies a conditional write. Returns false if one of its conditions no longer holds. */
 export async function applyPlan(locks: LockClient, plan: Plan, epoch: string): Promise<boolean> {
   const { context } = locks;
   const { type } = await withLimits(context, LIMIT, (signal) =>
@@ -139,7 +143,10 @@ export function remove(key: string): Change {
   return { key, value: null };
 }
 
-/** `record` is what was read, or `undefined` if there was nothing. */
+/**
+ * Returns a condition that `key` hasn't changed since you read `record`. Pass `undefined` if the
+ * key didn't exist.
+ */
 export function unchanged(key: string, record: StoredRecord | undefined): Plan['expect'][number] {
   return { key, version: record?.version ?? 0 };
 }

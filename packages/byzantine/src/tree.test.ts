@@ -1,3 +1,5 @@
+/** Tests the Merkle tree against RFC 6962. */
+
 import { expect, test } from 'vitest';
 import { type Bytes, toHex } from '../../holdfast/src/base/bytes.ts';
 import { consistencyProof, inclusionProof } from '../test/merkle-tree.ts';
@@ -11,7 +13,7 @@ import {
   type TreeHead,
 } from './tree.ts';
 
-/** The entries and roots with which implementations of RFC 6962 are compared. */
+/** The standard test vectors for implementations of RFC 6962. */
 const ENTRIES = [
   ...['', '00', '10', '2021', '3031', '40414243', '5051525354555657'],
   '606162636465666768696a6b6c6d6e6f',
@@ -39,12 +41,12 @@ function headsOf(entries: readonly Bytes[]): TreeHead[] {
   return heads;
 }
 
-test('roots match RFC 6962', () => {
+test('root hashes match the RFC 6962 test vectors', () => {
   const heads = headsOf(ENTRIES);
   expect(heads.map(({ root }) => toHex(root))).toEqual(ROOTS);
 });
 
-test('every proof holds, and no other hash, place or size', () => {
+test('inclusion and consistency proofs verify, and fail if a hash, index, or length is changed', () => {
   const entries = Array.from({ length: 21 }, (_, i) => Uint8Array.of(i));
   const heads = headsOf(entries);
   const leaves = entries.map(hashLeaf);

@@ -21,7 +21,10 @@ export interface TreeHead {
 
 export const EMPTY_TREE: TreeHead = { size: 0, root: createHash('sha256').digest() };
 
-/** Leaves and inner nodes are hashed differently, so that one cannot be shown as the other. */
+/**
+ * Hashes a log entry. Leaves and inner nodes use different prefixes, so neither can pass for the
+ * other.
+ */
 export function hashLeaf(entry: Bytes | string): Bytes {
   return createHash('sha256').update(Uint8Array.of(0)).update(entry).digest();
 }
@@ -37,7 +40,11 @@ export function split(count: number): number {
   return size;
 }
 
-/** The proof of the last leaf consists of the complete subtrees before it. They merge like carries in binary counting. */
+/**
+ * Appends a leaf to a tree, using only the previous leaf and its proof. The last leaf's proof lists
+ * the complete subtrees to its left, and subtrees of equal size merge the findPath carries do in binary
+ * addition.
+ */
 export function appendLeaf(
   previous: LastLeaf | undefined,
   leaf: Bytes,
@@ -50,23 +57,27 @@ export function appendLeaf(
   return { last: { leaf, index, hashes }, tree: { size: index + 1, root } };
 }
 
-/** The way from the root down to a subtree, and the subtree itself. */
-interface Way {
+/** The path from the root to a subtree. `from` is the index of the subtree's first leaf. */
+interface TreePath {
   readonly from: number;
-  /** Whether each step goes to the left. The lowest one comes first. */
+  /** Whether each step goes left, ordered from the subtree up to the root. */
   readonly steps: readonly boolean[];
 }
 
-function wayToLeaf(index: number, size: number): Way {
-  return way(index, size, (from, to) => to - from === 1);
+function pathToLeaf(index: number, size: number): TreePath {
+  return findPath(index, size, (from, to) => to - from === 1);
 }
 
-/** The way to the largest subtree that ends with the last leaf of the earlier tree of size `old`. */
-function wayToEnd(old: number, size: number): Way {
-  return way(old - 1, size, (_, to) => to === old);
+/** Returns the path to the largest subtree whose last leaf is leaf number `old - 1`. */
+function pathToEnd(old: number, size: number): TreePath {
+  return findPath(old - 1, size, (_, to) => to === old);
 }
 
-function way(leaf: number, size: number, isFound: (from: number, to: number) => boolean): Way {
+function findPath(
+  leaf: number,
+  size: number,
+  isFound: (from: number, to: number) => boolean,
+): TreePath {
   const steps: boolean[] = [];
   let [from, to] = [0, size];
   while (!isFound(from, to)) {
@@ -86,18 +97,18 @@ export function isIncluded(
   proof: readonly Bytes[],
 ): boolean {
   if (!(index >= 0 && index < size)) return false;
-  const { steps } = wayToLeaf(index, size);
+  const { steps } = pathToLeaf(index, size);
   if (steps.length !== proof.length) return false;
   const found = steps.reduce((hash, isLeft, i) => join(hash, proof[i]!, isLeft), leaf);
   return equalBytes(found, root);
 }
 
-/** Whether the tree begins with all entries of the `old` one. */
+/** Returns whether `proof` shows that `tree` starts with all the entries in `old`. */
 export function isConsistent(old: TreeHead, tree: TreeHead, proof: readonly Bytes[]): boolean {
   if (old.size === 0)
     return proof.length === 0 && (tree.size > 0 || equalBytes(tree.root, old.root));
   if (old.size > tree.size) return false;
-  const { from, steps } = wayToEnd(old.size, tree.size);
+  const { from, steps } = pathToEnd(old.size, tree.size);
   const [first, ...siblings] = from === 0 ? [old.root, ...proof] : proof;
   if (!first || siblings.length !== steps.length) return false;
   let [before, after] = [first, first];

@@ -60,7 +60,7 @@ function newRequest(): string {
   return writeRequest({ claims, certificate: '' }, holder.secret);
 }
 
-test('of many grants that ask at once, one gets a signature', async () => {
+test('a witness signs exactly one of many concurrent requests for the same lock', async () => {
   await using witness = await open();
   const asked = await Promise.allSettled(
     Array.from({ length: 20 }, () => witness.signLease(newRequest())),
@@ -102,7 +102,7 @@ test('a copied or restored witness no longer signs', async () => {
   expect(key.text).toBe(witness.key.text);
 });
 
-test('a witness signs a checkpoint only if the log continues the last one', async () => {
+test('a witness only signs a checkpoint that extends the last one it signed', async () => {
   const witness = await open(openMemoryBackend());
   const leaves = Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`));
   const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
@@ -145,7 +145,7 @@ test('a witness signs a checkpoint only if the log continues the last one', asyn
   expect((await handleRequest(other, request)).status).toBe(200);
 });
 
-test('a witness shows the last checkpoint that it has signed, under the hash of the origin', async () => {
+test("a witness serves its last signed checkpoint at a URL based on the hash of the log's origin", async () => {
   await using backend = openMemoryBackend();
   const witness = await open(backend);
   const text = writeCheckpointText(log.name, { size: 1, root: hashLeaf('a') });
@@ -161,13 +161,13 @@ test('a witness shows the last checkpoint that it has signed, under the hash of 
   expect((await ask('POST', path)).status).toBe(404);
 });
 
-test('a witness gives no signature if it could not store its decision', async () => {
+test("a witness doesn't return a signature if it can't store its vote", async () => {
   await using backend = openMemoryBackend();
   const witness = await open(backend);
   const apply = backend.apply.bind(backend);
   const spy = vi.spyOn(backend, 'apply');
   const request = { method: 'POST', path: '/sign-lease', body: newRequest() };
-  // This condition never holds, as if other requests were always faster.
+  // Make every write fail its condition, as if a concurrent request always got there first.
   const never = { expect: [{ key: 'none', version: 1 }] };
   spy.mockImplementation((batch) =>
     apply({ ...batch, operations: batch.operations.map((one) => ({ ...one, ...never })) }),
@@ -180,7 +180,7 @@ test('a witness gives no signature if it could not store its decision', async ()
   expect((await handleRequest(witness, request)).status).toBe(200);
 });
 
-test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => {
+test("a witness's server rejects a request that's over 128 KiB or isn't valid UTF-8", async () => {
   await using backend = openMemoryBackend();
   const closing: (() => unknown)[] = [];
   onTestFinished(async () => void (await closing[0]?.()));
@@ -192,7 +192,7 @@ test('the server of a witness reads up to 128 KiB, and only UTF-8', async () => 
   };
   expect(await post('x'.repeat(131_072))).toMatch(/^400 /);
   expect(await post(Uint8Array.of(0xff))).toBe('400 The request is not valid UTF-8.\n');
-  // A byte order mark is part of the text.
+  // The server doesn't strip a byte order mark, so adding one makes the request invalid.
   expect(await post(`\uFEFF${newRequest()}`)).toMatch(/^400 /);
   expect(await post(newRequest())).toMatch(/^200 /);
   expect(await post('x'.repeat(131_073))).toBe('413 The request is too long.\n');

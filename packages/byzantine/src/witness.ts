@@ -25,11 +25,14 @@ import { put, SignerStore, unchanged } from './signer-store.ts';
 import { readShare, signShare } from './threshold/threshold.ts';
 
 export interface WitnessOptions extends VoteOptions {
-  /** A share of a threshold key: the content of the file. */
+  /** The content of this witness's share file, if the policy uses a threshold key. */
   readonly share?: string | undefined;
 }
 
-/** Makes the key of a witness in an empty store. A founder of a new group has no predecessor, so it signs at once. */
+/**
+ * Generates a witness's key in an empty store. A founder is part of a new group and has no
+ * predecessor's leases to wait for, so it can sign immediately.
+ */
 export async function createWitness(
   backend: Backend,
   { name, isFounder }: { readonly name: string; readonly isFounder?: boolean | undefined },
@@ -85,7 +88,7 @@ export class Witness {
     }
   }
 
-  /** Leaves the backend open. */
+  /** Closes the witness, but leaves its backend open. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.store.close();
   }
@@ -102,7 +105,7 @@ export class Witness {
     return toBase64url(signClaims(await this.votes.vote(request), this.key));
   }
 
-  /** Like `signLease`, with the share of a threshold key. */
+  /** Like `signLease`, but returns this witness's share of a threshold signature. */
   async signShare(request: string): Promise<string> {
     if (!this.#share)
       throw new HoldfastError(
@@ -120,15 +123,16 @@ export class Witness {
     return replica;
   }
 
-  /** The last checkpoint of a log that this witness has signed, with its signature. */
+  /** Returns the last checkpoint that this witness signed for a log, including its signature. */
   async checkpoint(originHash: string): Promise<string | undefined> {
     const last = await this.store.get(logKey(originHash));
     return last?.value;
   }
 
   /**
-   * Signs a checkpoint whose log signature was verified. `ensureFollows` gets the last one, and throws if the new one does
-   * not continue it. `changes` are stored in the same write. Returns a signature line.
+   * Cosigns a checkpoint and returns the signature line. The caller must already have verified the
+   * log's signature. `ensureFollows` receives the last signed checkpoint, and must throw if the new
+   * one doesn't extend it. `changes` are stored in the same write as the new checkpoint.
    */
   async signCheckpoint(
     { origin, note }: Checkpoint,

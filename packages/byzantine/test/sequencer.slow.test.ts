@@ -25,7 +25,7 @@ import { guardMetadata, openWitnesses } from '../src/index.ts';
 import { parsePolicy } from '../src/policy.ts';
 import { createWitness, Witness } from '../src/witness.ts';
 
-test('a log survives a sequencer that is killed in a commit, and the replacement of a witness', async () => {
+test('a log survives killing its sequencer mid-commit, and then replacing a witness', async () => {
   const closing: (() => unknown)[] = [];
   const directory = temporaryDirectory();
   onTestFinished(async () => void (await Promise.all(closing.map((close) => close()))));
@@ -33,12 +33,12 @@ test('a log survives a sequencer that is killed in a commit, and the replacement
   await using group = await startLocalGroup();
   const relay = createServer(async (request, response) => {
     const [, to = '', path] = request.url!.split('/');
-    const answer = await group.network({
+    const relayed = await group.network({
       to,
       path: `/${path}`,
       body: await text(request).catch(() => ''),
     });
-    response.writeHead(answer.status).end(await answer.text());
+    response.writeHead(relayed.status).end(await relayed.text());
   });
   const backends = [...group.backends];
   const usePolicy = async (lines: string): Promise<void> => {
@@ -100,7 +100,8 @@ test('a log survives a sequencer that is killed in a commit, and the replacement
   expect((await check('--content', at('unpaid'))).said).toContain('has different content');
   expect((await check('--absent')).said).toContain('exists');
 
-  // Two witnesses vote, so no other commit can get this number. Then the sequencer and the holder are gone.
+  // Let two witnesses vote, so that no other commit can use this number. Then kill the sequencer
+  // and abort the holder's call.
   const orders = await open();
   const giveUp = new AbortController();
   const votes: number[] = [];

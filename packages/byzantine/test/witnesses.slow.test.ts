@@ -65,7 +65,7 @@ async function findFourPorts(): Promise<number> {
   return first;
 }
 
-test('the trial and the first program of the guide work', async () => {
+test("the guide's trial commands and first program run as written", async () => {
   const page = readFileSync('docs/guides/witnesses.md', 'utf8');
   const [setup, cd, start] = /```sh\n(.*?)```/s
     .exec(page)![1]!
@@ -87,12 +87,12 @@ test('the trial and the first program of the guide work', async () => {
   const used = await run(process.execPath, flags, {
     timeout: 60_000,
   });
-  // The tokens of `memory:` count from 1.
+  // A long token must come from the witnesses, because the `memory:` backend's tokens start at 1.
   expect(used.stdout).toMatch(/\d{13}/);
   expect(daemon.output()).toContain('3 of 4 witnesses, so the group tolerates f = 1');
 });
 
-test('keys are private, and no command replaces one', async () => {
+test('the setup commands make keys private, and never overwrite an existing key', async () => {
   const home = temporaryDirectory();
   const [file, store] = [join(home, 'bob.key'), join(home, 'one')];
   const made = await witness('key', file, '--name', 'bob');
@@ -107,10 +107,10 @@ test('keys are private, and no command replaces one', async () => {
   expect([file, store].map((path) => statSync(path).mode & 0o777)).toEqual([0o600, 0o700]);
 });
 
-test('a witness certifies with the share that was dealt to it, and with no other', async () => {
+test("a witness signs with its own threshold share, and won't start without the matching one", async () => {
   await using group = await startWitnesses({ count: 1, isThreshold: true });
   const lease = await certify(group.open('alice'), 'orders');
-  // The signature of the group, and the endorsement of the holder.
+  // The certificate holds the group's 48-byte signature and the holder's 64-byte endorsement.
   expect(Buffer.from(lease.certificate.split('.')[2]!, 'base64url')).toHaveLength(48 + 64);
   await lease.release();
   const { directory, shareFile, kill } = group.members[0]!;
@@ -125,7 +125,7 @@ test('a witness certifies with the share that was dealt to it, and with no other
 });
 
 test.skipIf(!installed('faketime'))(
-  'a replacement signs only when the leases of its predecessor are over',
+  "a replacement witness doesn't sign until its predecessor's leases have expired",
   async () => {
     await using group = await startWitnesses();
     const [replaced, other] = [group.members[0]!, group.members[1]!];
@@ -149,7 +149,8 @@ test.skipIf(!installed('faketime'))(
       return policy;
     };
     expect(await ask('alice')).toMatch(/^200/);
-    // Control: a founder contradicts its predecessor.
+    // Control: with `--founder`, the replacement signs a lease that conflicts with its
+    // predecessor's.
     await replace('--founder');
     expect(await ask('bob')).toMatch(/^200/);
 
@@ -157,7 +158,7 @@ test.skipIf(!installed('faketime'))(
     expect(await ask('alice')).toMatch(/^503 This witness is new/);
     await (await certify(group.open('alice', { policy }), 'billing')).release();
 
-    // Without this one, a quorum needs the replacement.
+    // Stop another witness, so that a quorum has to include the replacement.
     await other.kill();
     const env = {
       LD_PRELOAD: '/usr/$LIB/faketime/libfaketimeMT.so.1',
@@ -179,7 +180,7 @@ test.skipIf(!installed('faketime'))(
   },
 );
 
-test('a revoked holder loses its lock to another, and its certificate is refused', async () => {
+test('a revoked holder loses its lock to the next holder, and its certificate is rejected', async () => {
   await using group = await startWitnesses();
   const old = await certify(group.open('alice'), 'orders', 3_000);
   const policy = group.policy.replace(/^holder alice.*/m, '');
@@ -206,13 +207,13 @@ describe('one witness', () => {
   });
   afterAll(() => group?.stop());
 
-  test('forgets no vote when it is killed among requests', async () => {
+  test("remembers every vote after it's killed while handling requests", async () => {
     const signed: string[] = [];
     const askUntilKilled = async (_: unknown, worker: number): Promise<void> => {
       for (let i = 0; i < 100; i++) {
         const lock = `killed/${worker}/${i}`;
-        const answer = await post(member, draftLease(group.keys.alice, { lock }).request);
-        if (answer.startsWith('200') && signed.push(lock) === 40) await member.kill();
+        const response = await post(member, draftLease(group.keys.alice, { lock }).request);
+        if (response.startsWith('200') && signed.push(lock) === 40) await member.kill();
       }
     };
     await Promise.allSettled(Array.from({ length: 8 }, askUntilKilled));
@@ -225,7 +226,7 @@ describe('one witness', () => {
     }
   });
 
-  test('refuses malformed, oversized and unsigned requests, and stores nothing', async () => {
+  test('rejects malformed, oversized, and unsigned requests without storing anything', async () => {
     const { alice, bob } = group.keys;
     const held = draftLease(alice, { lock: 'held' });
     expect(await post(member, held.request)).toMatch(/^200/);
@@ -268,8 +269,8 @@ describe('one witness', () => {
       ['add-checkpoint', 'x', '400 '],
       ['other', request, '404 Not found'],
     ] as const;
-    for (const [path, body, refusal] of cases)
-      expect(await post(member, body, path)).toContain(refusal);
+    for (const [path, body, rejection] of cases)
+      expect(await post(member, body, path)).toContain(rejection);
     expect(await versions(store)).toEqual(before);
     await post(member, held.release, 'release');
     expect(await versions(store)).not.toEqual(before);

@@ -31,7 +31,7 @@ export function signedText(claims: LeaseClaims): string {
   return `${VERSION}.${writeClaims(claims)}`;
 }
 
-/** One entry of the list. */
+/** Returns one witness's entry in a certificate's signature list: its key ID and its signature. */
 export function signClaims(claims: LeaseClaims, key: SignerKey): Bytes {
   return withKeyId(key, sign(null, utf8(signedText(claims)), key.secret));
 }
@@ -87,7 +87,8 @@ export async function getCertificate(
       entries.map(({ bytes }) => bytes),
     );
   }
-  // Checks are slow, so single shares are checked only if their combination is wrong.
+  // Verifying a threshold signature is slow, so we only check the individual shares if the combined
+  // signature is invalid.
   let signature = await combineShares(await collect('sign-share', () => true));
   if (!(await verifyThreshold(threshold, { text, signature }))) {
     const isShare = (share: Bytes, { id }: VerifierKey) =>
@@ -155,7 +156,10 @@ async function isSignedByQuorum(
   );
 }
 
-/** Only the first entry of each witness counts. Unknown ones are ignored, because the policy may just have changed. */
+/**
+ * Counts the witnesses that have a valid signature in `list`. Only each witness's first entry is
+ * checked. Entries from unknown witnesses are ignored, because the policy may have just changed.
+ */
 function countSigners(text: string, list: Bytes, witnesses: readonly VerifierKey[]): number {
   if (list.length % ENTRY_BYTES !== 0 || list.length > witnesses.length * ENTRY_BYTES) return 0;
   const remaining = new Map(witnesses.map(({ id, key }) => [id, key]));

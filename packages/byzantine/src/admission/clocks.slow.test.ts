@@ -24,13 +24,13 @@ async function start(aheadMs = 0) {
   const group = await startLocalGroup({ clock });
   onTestFinished(() => group[Symbol.asyncDispose]());
   const directory = temporaryDirectory();
-  const pass = async <T>(ms: number, work?: Promise<T>): Promise<T | undefined> => {
-    work?.catch(() => {});
+  const pass = async <T>(ms: number, promise?: Promise<T>): Promise<T | undefined> => {
+    promise?.catch(() => {});
     for (let left = ms; left > 0; left -= 100) {
       await turn();
       clock.advance(100);
     }
-    return await work;
+    return await promise;
   };
   const join = async (name: 'alice' | 'bob', policy?: string) => {
     const locks = await connect('memory:', { clock, ttl: '10s', log() {} });
@@ -40,7 +40,7 @@ async function start(aheadMs = 0) {
     const lock = (resource: string) => locks.createLock(resource, { witnesses });
     const write = (resource: string) =>
       guard.withLock(resource, (files, { token }) => files.write(resource, name).then(() => token));
-    const refusal = (resource: string) =>
+    const rejection = (resource: string) =>
       pass(
         1_100,
         lock(resource)
@@ -50,7 +50,7 @@ async function start(aheadMs = 0) {
             ({ message }) => `${message}`,
           ),
       );
-    return { witnesses, lock, write, refusal };
+    return { witnesses, lock, write, rejection };
   };
   const setAhead = (ms: number) => clock.setWall(RIGHT_MS + clock.now() + ms);
   return { clock, group, pass, join, setAhead };
@@ -61,7 +61,7 @@ test.each([
   ['are a day ahead from the start', DAY_MS, DAY_MS],
   ['jump a century ahead', 0, 36_500 * DAY_MS],
 ])(
-  'after clocks that %s, the line that the error names makes locks and marks work again',
+  'if the clocks %s and are then corrected, the suggested "ahead" line restores locks and guards',
   async (_, atStartMs, laterMs) => {
     const { clock, group, pass, join, setAhead } = await start(atStartMs);
     setAhead(laterMs);
@@ -87,11 +87,11 @@ test.each([
 
     setAhead(0);
     await group.restart();
-    const refusal = await alice.refusal('new');
-    expect(refusal).toContain('Its clock was set back');
+    const rejection = await alice.rejection('new');
+    expect(rejection).toContain('Its clock was set back');
     await expect(present()).rejects.toThrow('from the future');
 
-    const policy = `${group.policy}\n${/ahead \d+/.exec(refusal!)}`;
+    const policy = `${group.policy}\n${/ahead \d+/.exec(rejection!)}`;
     await group.restart(policy);
     const bob = await join('bob', policy);
     await expect(present(policy)).rejects.toThrow('expired');
@@ -99,32 +99,32 @@ test.each([
       expect((await group.deliver({ to: 'a', path: '/sign-lease', body })).ok).toBe(false);
     for (const name of ['a', 'b', 'new'])
       expect(await bob.write(name)).toBeGreaterThan(Math.max(first, grant.token));
-    expect(await alice.refusal('old')).toContain('the policies have different "ahead" lines');
+    expect(await alice.rejection('old')).toContain('the policies have different "ahead" lines');
   },
   60_000,
 );
 
-test('a leader whose renewals were ahead does not pass for a holder after the correction', async () => {
+test('witnesses report the clock change instead of a holder if a lock was renewed while the clocks were ahead', async () => {
   const { pass, join, setAhead } = await start();
   const [alice, bob] = [await join('alice'), await join('bob')];
   await alice.lock('a').acquire();
   setAhead(DAY_MS);
   await pass(4_000);
   setAhead(0);
-  expect(await bob.refusal('a')).toContain('Its clock was set back');
+  expect(await bob.rejection('a')).toContain('Its clock was set back');
 });
 
 test.each(['run', 'restart'])(
-  'a jump ahead ends no lease early, while the witnesses %s',
+  'if the clocks jump forward while witnesses %s, the next holder still waits for the lease to expire',
   async (how) => {
     const { group, pass, join, setAhead } = await start();
     const [alice, bob] = [await join('alice'), await join('bob')];
     const grant = await alice.lock('a').acquire();
-    // Alice reaches the witnesses no more, and believes in her lease until its deadline.
-    const isOfAlice = (body: string) =>
+    // Alice can no longer reach the witnesses, so she considers her lease valid until its deadline.
+    const isFromAlice = (body: string) =>
       Buffer.from(body.split('\n')[1]!, 'base64url').includes('alice');
     group.network = async (sent) =>
-      sent.path === '/release' || isOfAlice(sent.body)
+      sent.path === '/release' || isFromAlice(sent.body)
         ? new Response('', { status: 503 })
         : group.deliver(sent);
     setAhead(DAY_MS);
@@ -137,7 +137,7 @@ test.each(['run', 'restart'])(
   },
 );
 
-test('a jump ahead during a request shortens the lease for its holder too', async () => {
+test('the holder shortens its lease if the clocks jump forward during its request', async () => {
   const { clock, group, join, setAhead } = await start();
   const alice = await join('alice');
   group.network = (sent) => {
@@ -149,7 +149,7 @@ test('a jump ahead during a request shortens the lease for its holder too', asyn
   expect(certification!.isLive).toBe(false);
 });
 
-test('a jump ahead during a renewal does not end the grant', async () => {
+test('a holder keeps its lock if the clocks jump forward during a renewal', async () => {
   const { group, pass, join, setAhead } = await start();
   const grant = await (await join('alice')).lock('a').acquire();
   group.network = (sent) => group.deliver(sent).finally(() => setAhead(60_000));
@@ -157,7 +157,7 @@ test('a jump ahead during a renewal does not end the grant', async () => {
   expect(grant.held).toBe(true);
 });
 
-test('after clocks are set back, the lock is free when the wait that the error names is over', async () => {
+test('after the clocks are set back, a lock is available again after the wait that the error suggests', async () => {
   const { clock, group, pass, join, setAhead } = await start();
   await (await join('alice')).lock('a').acquire();
   setAhead(100_000);
@@ -165,12 +165,12 @@ test('after clocks are set back, the lock is free when the wait that the error n
   group.network = async (sent) =>
     sent.path === '/release' ? new Response('', { status: 503 }) : group.deliver(sent);
   setAhead(0);
-  const refusal = await (await join('bob')).refusal('a');
-  clock.skip(Number(/wait (\d+) s/.exec(refusal!)![1]) * 1_000);
-  expect(await (await join('bob')).refusal('a')).toBe('granted');
+  const rejection = await (await join('bob')).rejection('a');
+  clock.skip(Number(/wait (\d+) s/.exec(rejection!)![1]) * 1_000);
+  expect(await (await join('bob')).rejection('a')).toBe('granted');
 });
 
-test('a stored vote without its times keeps other grants out', () => {
+test("a stored vote that's missing its timestamps still blocks other holders", () => {
   const claims = { group: 'all', lock: 'a', key: 'k', holder: 'bob', token: tokenAt(RIGHT_MS) };
   const vote = { token: 1, key: 'other', holder: 'alice', expiresAtMs: RIGHT_MS + 5_000 };
   const state = { ...UNKNOWN_LOCK, vote } as LockState;
@@ -180,15 +180,18 @@ test('a stored vote without its times keeps other grants out', () => {
   );
 });
 
-test.each(['restart', 'resume'])('witnesses that %s after a year sign at once', async (how) => {
-  const { clock, group, join } = await start();
-  const first = await (await join('alice')).write('a');
-  clock.skip(365 * DAY_MS);
-  if (how === 'restart') await group.restart();
-  expect(await (await join('bob')).write('a')).toBeGreaterThan(first);
-});
+test.each(['restart', 'resume'])(
+  'witnesses that %s after a year start signing immediately',
+  async (how) => {
+    const { clock, group, join } = await start();
+    const first = await (await join('alice')).write('a');
+    clock.skip(365 * DAY_MS);
+    if (how === 'restart') await group.restart();
+    expect(await (await join('bob')).write('a')).toBeGreaterThan(first);
+  },
+);
 
-test('a new witness that was started with a clock ahead waits no longer than any other', async () => {
+test('a new witness waits the usual time before signing, even if its clock was ahead when it first started', async () => {
   const { clock, group, setAhead } = await start(DAY_MS);
   await using backend = openMemoryBackend();
   const { text } = await createWitness(backend, { name: 'a' });

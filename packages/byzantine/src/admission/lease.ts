@@ -68,11 +68,12 @@ export class WitnessedLease implements Certification {
   }
 
   /**
-   * If this throws, the caller must call `release`, because some witnesses may already have voted.
+   * Gets the lease's first certificate and starts renewing it. If this throws, the caller must call
+   * `release`, because some witnesses may already have voted.
    */
   async begin(signal: AbortSignal): Promise<void> {
     await this.#request(signal);
-    // It ends only with the lease.
+    // The renewal loop only throws once the lease has ended, so there's nothing to report.
     this.#keepRenewing().catch(() => {});
   }
 
@@ -111,14 +112,16 @@ export class WitnessedLease implements Certification {
     // A response that arrives after the deadline or a release must not revive the lease.
     if (!this.isLive) return;
     this.#lastFailure = undefined;
-    // If the clocks have jumped ahead during the request, the witnesses have seen a shorter lease.
+    // If the clocks jumped forward during the request, the witnesses signed a shorter lease than we
+    // asked for.
     const endMs = Math.min(
       sentAtMs + this.#leaseMs,
       clock.now() + expiresAtMs - groupTime(policy, clock),
     );
-    // A renewal never shortens a vote in steady time, so the deadline of the previous certificate still holds.
+    // A renewal never shortens a witness's vote on its monotonic clock, so the previous
+    // certificate's deadline is still safe.
     const previousMs = certificate ? this.#deadlineMs : -Infinity;
-    // The clock of a guard may be ahead.
+    // Stop a little early, because a guard's clock may be ahead of ours.
     this.#deadlineMs = Math.max(previousMs, endMs - SKEW_MS);
     this.#cancelDeadline();
     this.#cancelDeadline = clock.wakeAt(this.#deadlineMs, () => this.#expire(), true);
@@ -136,7 +139,10 @@ export class WitnessedLease implements Certification {
     }
   }
 
-  /** A witness that misses it keeps its vote until the expiry. */
+  /**
+   * Sends the release to every witness. A witness that misses it keeps its vote until the lease
+   * expires.
+   */
   async #release(): Promise<void> {
     const { policy, clock, fetch } = this.#terms;
     const text = writeRelease(this.#lastRequest, this.#pair.privateKey);

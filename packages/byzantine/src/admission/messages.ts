@@ -19,7 +19,9 @@ const RELEASE = 'holdfast-release/v1';
 
 export interface LeaseRequest {
   readonly claims: LeaseClaims;
-  /** Empty in the first request of a grant. */
+  /**
+   * The current certificate if this is a renewal, or an empty string in a grant's first request.
+   */
   readonly certificate: string;
 }
 
@@ -29,7 +31,7 @@ export function writeClaims({ group, lock, token, key, holder, expiresAtMs }: Le
   );
 }
 
-/** Returns `undefined` for any text that `writeClaims` does not write. */
+/** Decodes claims. Returns `undefined` for any string that `writeClaims` couldn't have produced. */
 export function parseClaims(text: string): LeaseClaims | undefined {
   const claims = {
     ...parseObject(Buffer.from(text, 'base64url').toString()),
@@ -56,7 +58,10 @@ export function writeRequest(
   return withSignature(`${LEASE}\n${writeClaims(claims)}\n${certificate}`, holderSecret);
 }
 
-/** Errors: `invalid-argument`, `permission-denied`, `invalid-proof`. */
+/**
+ * Parses a lease request and verifies the holder's signature. Throws `invalid-argument`,
+ * `permission-denied`, or `invalid-proof`.
+ */
 export function readRequest(text: string, policy: Policy): LeaseRequest {
   const [version, encoded = '', certificate = '', ...rest] = text.split('\n');
   const claims = version === LEASE && rest.length === 1 && parseClaims(encoded);

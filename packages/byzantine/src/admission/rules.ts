@@ -14,7 +14,7 @@ import {
   TOKENS_PER_MS,
 } from 'holdfast/internal';
 
-/** A token is the time of its request. A new one may be this old. */
+/** A fencing token encodes the time it was requested. This is the maximum age of a new token. */
 export const WINDOW_MS = 5_000;
 /**
  * How long a replacement witness waits before it signs. By then, everything its predecessor signed
@@ -22,27 +22,36 @@ export const WINDOW_MS = 5_000;
  */
 export const REPLACEMENT_WAIT_MS: number = LEASE_MS_MAX + WINDOW_MS + 2 * SKEW_MS;
 
-/** The last lease that the witness has signed. */
+/** The last lease that a witness signed for a lock. */
 interface Vote extends Omit<LeaseClaims, 'group' | 'lock'> {
   readonly isReleased: boolean;
-  /** The end of the lease in steady time. The holder's deadline ignores jumps of the clocks, so the witness must too. */
+  /**
+   * When the lease expires on the witness's monotonic clock. A holder's deadline isn't affected if
+   * the wall clock jumps, so the witness's can't be either.
+   */
   readonly heldUntilMs: number;
-  /** The steady time at which `heldUntilMs` was set. */
+  /** When `heldUntilMs` was set, on the witness's monotonic clock. */
   readonly signedAtMs: number;
 }
 
 export interface LockState {
   readonly vote?: Vote | undefined;
-  /** A release may overtake its request, which must then not block the lock. */
+  /**
+   * The highest token that was released without having this witness's vote. A release can arrive
+   * before its lease request, and the late request must not block the lock.
+   */
   readonly releasedToken: Token;
-  /** The last expiry of any vote. Until then, a replayed renewal could bring a released lease back. */
+  /**
+   * The latest expiration time of any vote for this lock. We keep the state until then, because a
+   * replayed renewal could otherwise revive a released lease.
+   */
   readonly keepUntilMs: number;
 }
 
 export const UNKNOWN_LOCK: LockState = { releasedToken: 0, keepUntilMs: 0 };
 
 export interface Times {
-  /** The group's time. */
+  /** The wall-clock time, plus the policy's `ahead` offset (see `groupTime`). */
   readonly nowMs: number;
   /**
    * This witness's monotonic time. It never jumps, and it doesn't advance while the witness is
@@ -52,9 +61,12 @@ export interface Times {
 }
 
 interface Situation extends Times {
-  /** The highest token of all forgotten locks. It never falls, even if the clock does. */
+  /**
+   * The highest token of any lock that was pruned. It never decreases, even if the clock is set
+   * back.
+   */
   readonly floor: Token;
-  /** The request shows a live certificate of its grant, which this witness has missed. */
+  /** Whether the request includes an unexpired certificate for a grant that this witness missed. */
   readonly isCertified: boolean;
 }
 
@@ -62,13 +74,16 @@ export function tokenAt(timeMs: number): Token {
   return Math.floor((timeMs - FIRST_MS) * TOKENS_PER_MS);
 }
 
-/** The latest time of a request that the witness has accepted, as far as the state of a lock and the floor show it. */
+/**
+ * Estimates the time of the newest request that this witness accepted, using a lock's state and the
+ * highest pruned token (`floor`).
+ */
 export function latestTime(state: LockState, floor: Token): number {
   const byToken = FIRST_MS + Math.max(floor, highestToken(state)) / TOKENS_PER_MS;
   return Math.max(byToken, state.keepUntilMs - LEASE_MS_MAX);
 }
 
-/** Whether the clock shows an earlier time than it has shown before, by more than honest clocks differ. */
+/** Returns whether the clock has gone backward by more than normal clock skew can explain. */
 export function isSetBack(latestMs: number, nowMs: number): boolean {
   return latestMs > nowMs + 2 * SKEW_MS;
 }
@@ -80,7 +95,11 @@ export function isSameGrant(
   return one?.token === other.token && one.key === other.key && one.holder === other.holder;
 }
 
-/** Returns what to store before signing. Errors: `stale-token` if another grant is in the way; `invalid-argument` for wrong times. */
+/**
+ * Decides whether to vote for a lease, and returns the state to store before signing. Throws
+ * `stale-token` if the lease conflicts with an earlier vote or release, and `invalid-argument` if
+ * its token or expiration time is out of range.
+ */
 export function admit(state: LockState, claims: LeaseClaims, situation: Situation): LockState {
   checkNotAhead(claims, situation.nowMs);
   if (claims.expiresAtMs <= situation.nowMs) throw clockError('The lease has expired');
@@ -112,14 +131,17 @@ function checkNewGrant(
   if (token <= releasedToken) throw staleError(`Token ${token} is not above ${releasedToken}.`);
 }
 
-/** How long a vote still keeps other grants out. A damaged vote never ends. */
+/** Returns how much longer a vote blocks other grants. A corrupt vote blocks them forever. */
 function timeLeft(vote: Vote | undefined, { nowMs, steadyMs }: Times): number {
   if (!vote || vote.isReleased) return 0;
   const leftMs = Math.max(vote.expiresAtMs + SKEW_MS - nowMs, vote.heldUntilMs - steadyMs);
   return Number.isNaN(leftMs) ? Infinity : Math.ceil(leftMs);
 }
 
-/** Errors: `invalid-argument` for wrong times. */
+/**
+ * Returns a lock's state after a release. Throws `invalid-argument` if the token or expiration time
+ * is too far in the future.
+ */
 export function release(state: LockState, claims: LeaseClaims, nowMs: number): LockState {
   checkNotAhead(claims, nowMs);
   const { vote } = state;
@@ -135,8 +157,11 @@ export function highestToken({ vote, releasedToken }: LockState): Token {
   return Math.max(vote?.token ?? 0, releasedToken);
 }
 
-/** The floor must rise to `highestToken` in the same write. */
-export function canForget(state: LockState, times: Times): boolean {
+/**
+ * Returns whether a lock's state can be pruned. The write that deletes it must also raise the
+ * witness's floor to `highestToken`, so that the same token is never signed again.
+ */
+export function canPrune(state: LockState, times: Times): boolean {
   const { nowMs } = times;
   return (
     timeLeft(state.vote, times) <= 0 &&
@@ -145,7 +170,10 @@ export function canForget(state: LockState, times: Times): boolean {
   );
 }
 
-/** So no number can block a lock for long. */
+/**
+ * Rejects a token or expiration time that's too far in the future, because either one could block
+ * the lock for a long time.
+ */
 function checkNotAhead({ token, expiresAtMs }: LeaseClaims, nowMs: number): void {
   if (token > tokenAt(nowMs + SKEW_MS)) throw clockError(`Token ${token} is from the future`);
   if (expiresAtMs > nowMs + SKEW_MS + LEASE_MS_MAX) throw clockError('The lease is too long');

@@ -1,3 +1,5 @@
+/** Tests how a single witness votes on leases, releases them, and prunes old votes. */
+
 import { generateKeyPairSync } from 'node:crypto';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { turn } from '#support/waiting.ts';
@@ -18,7 +20,9 @@ beforeEach(async () => {
 });
 afterEach(() => group[Symbol.asyncDispose]());
 
-/** A grant with a lease of 10 s, as the first witness sees it. */
+/**
+ * Creates a grant with a 10-second lease, and helpers that send its requests to the first witness.
+ */
 function newGrant(name: 'alice' | 'bob', changes: Partial<LeaseClaims> = {}) {
   const { text: holder, secret } = group.keys[name];
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
@@ -48,7 +52,7 @@ function newGrant(name: 'alice' | 'bob', changes: Partial<LeaseClaims> = {}) {
   };
 }
 
-async function letForget(ms: number): Promise<void> {
+async function letPrune(ms: number): Promise<void> {
   clock.advance(ms);
   await newGrant('bob', { lock: 'other' }).release();
   for (let i = 0; i < 5; i++) await turn();
@@ -63,7 +67,7 @@ async function restart(): Promise<void> {
   });
 }
 
-test('the next grant waits for the last expiry plus the skew, even after a restart and a replay', async () => {
+test('a witness blocks the next grant until the lease and the clock skew have passed, even after a restart and a replay', async () => {
   const first = newGrant('alice');
   await first.ask('', first.expiresAtMs + 5_000);
   await first.ask();
@@ -73,7 +77,7 @@ test('the next grant waits for the last expiry plus the skew, even after a resta
   await newGrant('bob').ask();
 });
 
-test('only the key of the grant releases it, and then its token is used up', async () => {
+test("only a grant's own key can release it, and its token can't be reused afterward", async () => {
   const first = newGrant('alice');
   await first.ask();
   await expect(first.release(group.keys.alice.secret)).rejects.toMatchObject({
@@ -88,7 +92,7 @@ test('only the key of the grant releases it, and then its token is used up', asy
   await newGrant('bob').ask();
 });
 
-test('a request that comes after its release blocks nothing', async () => {
+test("a lease request that arrives after its own release doesn't block the lock", async () => {
   const [first, late] = [newGrant('alice'), newGrant('bob')];
   await first.ask();
   await late.release();
@@ -97,7 +101,7 @@ test('a request that comes after its release blocks nothing', async () => {
   await newGrant('bob').ask();
 });
 
-test('requests outside the bounds or the policy change nothing', async () => {
+test('a witness rejects invalid or unauthorized lease requests without storing anything', async () => {
   const before = await group.backends[0]!.records({ prefix: '', limit: 10 });
   const wrong: Record<string, Partial<LeaseClaims>> = {
     'from the future': { token: tokenByClock(clock.wall() + 1_100) },
@@ -115,7 +119,7 @@ test('requests outside the bounds or the policy change nothing', async () => {
   expect(await group.backends[0]!.records({ prefix: '', limit: 10 })).toEqual(before);
 });
 
-test('a witness that has missed a grant needs its live certificate', async () => {
+test('a witness that missed a grant only renews it if the request includes its unexpired certificate', async () => {
   const missed = newGrant('alice');
   const others = [{ lock: 'b' }, { expiresAtMs: clock.wall() + 5_000 }].map((changes) =>
     newGrant('alice', { token: missed.token, key: missed.key, ...changes }).certificate(),
@@ -126,27 +130,27 @@ test('a witness that has missed a grant needs its live certificate', async () =>
   await missed.ask(missed.certificate());
 });
 
-test('a forgotten token is not signed again when the clock is set back', async () => {
+test("a witness doesn't sign a pruned token again after its clock is set back", async () => {
   const first = newGrant('alice');
   const wallMs = clock.wall();
   await first.ask();
-  await letForget(11_000);
+  await letPrune(11_000);
   await restart();
   clock.setWall(wallMs);
   await expect(newGrant('bob', { token: first.token }).ask()).rejects.toThrow('too old');
   await newGrant('bob').ask();
 });
 
-test('a replay cannot bring back a long lease after a short one', async () => {
+test("a replayed request can't revive a long, released lease after a shorter one has expired", async () => {
   const long = newGrant('alice', { expiresAtMs: clock.wall() + 60_000 });
   await long.ask();
   await long.release();
   await newGrant('bob').ask();
-  await letForget(20_000);
+  await letPrune(20_000);
   await expect(long.ask(long.certificate())).rejects.toThrow('is not above');
 });
 
-test('a full witness refuses only the new names of the holder that has filled it', async () => {
+test("a holder that reaches its quota can't lock new names, but renewals and other holders still work", async () => {
   const first = newGrant('alice');
   await first.ask();
   await restart();
@@ -154,7 +158,7 @@ test('a full witness refuses only the new names of the holder that has filled it
   await expect(newGrant('alice', { lock: 'c' }).ask()).rejects.toMatchObject({ code: 'no-space' });
   await first.ask('', first.expiresAtMs + 30_000);
   await newGrant('bob', { lock: 'd' }).ask();
-  await letForget(12_000);
+  await letPrune(12_000);
   await newGrant('alice', { lock: 'c' }).ask();
   await expect(newGrant('bob').ask()).rejects.toThrow('alice has the lock');
 });

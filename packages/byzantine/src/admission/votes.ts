@@ -12,7 +12,7 @@ import { CertificateVerifier, parseCertificate } from './certificates.ts';
 import { type LeaseRequest, readRelease, readRequest } from './messages.ts';
 import {
   admit,
-  canForget,
+  canPrune,
   highestToken,
   isSameGrant,
   isSetBack,
@@ -29,22 +29,28 @@ const LOCKS = 'witness/lock/';
 const FLOOR = 'witness/floor';
 const SIGNS_FROM = 'witness/signs-from';
 const LOCKS_MAX = 100_000;
-/** Each needs a condition and a change, and so does the floor. */
-const FORGOTTEN_PER_WRITE = LIMITS.items / 2 - 1;
+/**
+ * How many locks one write can prune. Each lock takes a condition and a change, and one more pair
+ * is reserved for raising the floor.
+ */
+const PRUNED_PER_WRITE = LIMITS.items / 2 - 1;
 
 export interface VoteOptions {
   readonly policy: Policy;
   readonly clock: Clock;
-  /** How many locks it remembers for one holder. @default 100,000 */
+  /** The maximum number of locks that the witness tracks for each holder. @default 100,000 */
   readonly locksMax?: number | undefined;
 }
 
 interface Entry extends LockState {
-  /** The holder against whose quota it counts. */
+  /** The holder whose quota this lock counts against. */
   readonly addedBy: string;
 }
 
-/** Stores when a witness begins to vote, unless an earlier time is set. A later one is from a clock that was ahead. */
+/**
+ * Stores the time at which a witness may start voting, and returns the stored time. An earlier
+ * stored time is kept. A later one is replaced, because it came from a clock that was ahead.
+ */
 export async function setFirstVoteTime(store: SignerStore, atMs: number): Promise<number> {
   await store.change(async () => {
     const stored = await store.get(SIGNS_FROM);
@@ -59,12 +65,18 @@ export class Votes {
   readonly #store: SignerStore;
   readonly #options: VoteOptions;
   readonly #counts = new Map<string, number>();
-  /** On `clock.now()`, so that no jump of the wall clock changes the wait. */
+  /**
+   * When this witness may start signing. It uses `clock.now()`, so the wait isn't affected if the
+   * wall clock jumps.
+   */
   readonly #signsFromMs: number;
   #steadyOffsetMs = 0;
-  /** The highest `latestTime` of all locks, so that one remedy helps them all. */
+  /**
+   * The highest `latestTime` of any lock. Clock errors use it to suggest one fix that works for
+   * every lock.
+   */
   #latestMs = 0;
-  #forgetAtMs = 0;
+  #pruneAtMs = 0;
 
   private constructor(store: SignerStore, options: VoteOptions, signsFromMs: number) {
     this.certificates = new CertificateVerifier(options.policy);
@@ -94,7 +106,10 @@ export class Votes {
     return votes;
   }
 
-  /** Positive while a witness that has joined a group signs nothing. It cannot know what its predecessor has signed. */
+  /**
+   * How much longer a replacement witness has to wait before signing, or zero or less once it can
+   * sign. It waits because it doesn't know which leases its predecessor signed.
+   */
   get waitMs(): number {
     return Math.ceil(this.#signsFromMs - this.#options.clock.now());
   }
@@ -137,7 +152,11 @@ export class Votes {
     return { nowMs: groupTime(policy, clock), steadyMs: clock.now() + this.#steadyOffsetMs };
   }
 
-  /** The wait and the line that it names let all that was signed expire. Whole minutes make honest witnesses name similar lines. */
+  /**
+   * Builds the error for a clock that was set back. It suggests either a wait or an `ahead` line,
+   * each long enough for every signed lease to expire. The line is rounded up to whole minutes so
+   * that honest witnesses suggest similar values.
+   */
   #setBackError({ nowMs }: Times): HoldfastError {
     const behindMs = this.#latestMs - nowMs;
     const waitMs = behindMs + LEASE_MS_MAX + SKEW_MS;
@@ -166,7 +185,7 @@ export class Votes {
     decide: (state: LockState, floor: Token) => Promise<LockState>,
   ): Promise<void> {
     const { clock, locksMax = LOCKS_MAX } = this.#options;
-    if (clock.now() >= this.#forgetAtMs) void this.#forgetAll();
+    if (clock.now() >= this.#pruneAtMs) void this.#pruneAll();
     const key = LOCKS + createHash('sha256').update(lock).digest('base64url');
     const applied = await this.#store.change(async () => {
       const { items } = await this.#store.read({ exactly: [key, FLOOR] });
@@ -184,7 +203,8 @@ export class Votes {
           `This witness already tracks ${locksMax} recent locks for this holder. Wait for some to expire.`,
         );
       }
-      // The same token may be signed and forgotten before this write, which raises the floor.
+      // Require an unchanged floor. Another request could sign this token and have it pruned before
+      // we write, and the higher floor would be the only trace of that.
       return {
         expect: [unchanged(key, undefined), unchanged(FLOOR, floor)],
         changes: [put(key, after)],
@@ -194,33 +214,34 @@ export class Votes {
     if (applied?.isNew) this.#count(holder, 1);
   }
 
-  async #forgetAll(): Promise<void> {
+  async #pruneAll(): Promise<void> {
     const { clock } = this.#options;
-    this.#forgetAtMs = Infinity;
+    this.#pruneAtMs = Infinity;
     try {
       for await (const page of readPages(
         (query) => this.#store.read(query),
         LOCKS,
-        FORGOTTEN_PER_WRITE,
+        PRUNED_PER_WRITE,
       )) {
-        if (page.some((record) => canForget(entryOf(record), this.#readTimes())))
-          await this.#forget(page.map(({ key }) => key));
+        if (page.some((record) => canPrune(entryOf(record), this.#readTimes())))
+          await this.#prune(page.map(({ key }) => key));
       }
     } catch {
-      // Requests report a store that fails, and the next round tries again.
+      // If the store is failing, lease requests will report it. The next round of pruning retries.
     }
-    this.#forgetAtMs = clock.now() + WINDOW_MS;
+    this.#pruneAtMs = clock.now() + WINDOW_MS;
   }
 
-  async #forget(keys: readonly string[]): Promise<void> {
+  async #prune(keys: readonly string[]): Promise<void> {
     const applied = await this.#store.change(async () => {
       const { items } = await this.#store.read({ exactly: [FLOOR, ...keys] });
       const floor = items.find(({ key }) => key === FLOOR);
       const over = items.filter(
-        (record) => record !== floor && canForget(entryOf(record), this.#readTimes()),
+        (record) => record !== floor && canPrune(entryOf(record), this.#readTimes()),
       );
       const highest = Math.max(...over.map(entryOf).map(highestToken));
-      // Each write of the floor makes the requests for new locks begin again.
+      // Only write the floor if it increases, because each write makes concurrent requests for new
+      // locks retry.
       const raising = highest > Number(floor?.value ?? 0) ? [put(FLOOR, `${highest}`)] : [];
       return {
         over,

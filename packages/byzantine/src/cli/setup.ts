@@ -14,7 +14,9 @@ import { parsePolicy, requiredSigners } from '../policy.ts';
 import { dealShares } from '../threshold/threshold.ts';
 import { createWitness } from '../witness.ts';
 
-/** Returns the paths of what it has written. */
+/**
+ * Creates four witnesses, a holder's key, and a policy file for a local trial. Returns their paths.
+ */
 export async function writeTrial(
   directory: string,
   port: number,
@@ -27,7 +29,7 @@ export async function writeTrial(
   const witnesses = names.map((name, i) =>
     createStore(stores[i]!, { name, url: `http://127.0.0.1:${port + i}`, isFounder: true }),
   );
-  // Guards pin the name, and must not take another trial for this one.
+  // Guards remember the group's name, so a random name keeps them from confusing two trials.
   const group = `trial-${randomBytes(4).toString('hex')}`;
   const lines = [
     ...(await Promise.all(witnesses)),
@@ -39,7 +41,7 @@ export async function writeTrial(
   return { stores, policy, key };
 }
 
-/** Returns the line for the policy. */
+/** Creates a witness in an empty directory, and returns its `witness` line for the policy file. */
 export async function createStore(
   directory: string,
   { name, url, isFounder }: { name: string; url: string; isFounder: boolean | undefined },
@@ -53,7 +55,7 @@ export async function createStore(
   return `witness ${name} ${text} ${url}`;
 }
 
-/** Returns the public key. */
+/** Generates a secret key, saves it to `file`, and returns the public key. */
 export async function saveKey(file: string, name: string): Promise<string> {
   if (existsSync(file)) throw invalidArgument(`${file} already exists. Choose a new file name.`);
   const secret = generateSecretKey(name);
@@ -61,11 +63,13 @@ export async function saveKey(file: string, name: string): Promise<string> {
   return parseSecretKey(secret).text;
 }
 
-/** Returns the line for the policy. */
+/**
+ * Generates a threshold key, saves each witness's share, and returns the policy's `threshold` line.
+ */
 export async function saveShares(policyFile: string, directory: string): Promise<string> {
   const policy = parsePolicy(`${readFile(policyFile)}`);
   const keys = policy.witnesses.map(({ key }) => key);
-  // The key that this one replaces may no longer fit the policy.
+  // Ignore the policy's current threshold key, because it may no longer match the witnesses.
   const { key, files } = await dealShares(
     keys,
     requiredSigners({ ...policy, threshold: undefined }),

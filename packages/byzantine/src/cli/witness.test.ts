@@ -1,3 +1,5 @@
+/** Tests the usage errors of the `holdfast witness` commands. */
+
 import { expect, test } from 'vitest';
 import { failed, runCommand } from '#support/commands.ts';
 import { EXIT } from '../../../holdfast/src/cli/exit-codes.ts';

@@ -21,8 +21,8 @@ import { exchangeHeads } from './witnessing.ts';
 
 const RETRY_MS_MAX = 200;
 
-/** One read or commit. */
-export interface Call {
+/** The context for one read or commit of file metadata. */
+export interface MetadataCall {
   readonly log: MetadataLog;
   readonly group: WitnessGroup;
   readonly signal: AbortSignal;
@@ -31,14 +31,20 @@ export interface Call {
 
 export interface Holder extends Writer {
   readonly certification: Certification;
-  /** The number of the log at its last commit. A sequencer that has stood by must catch up. */
+  /**
+   * The log's commit number after this holder's last commit. A standby sequencer has to catch up to
+   * that number before it responds.
+   */
   atLeast: number;
-  /** One call at a time, because the mark shows only the last commit. */
+  /**
+   * Runs this holder's calls one at a time, because the log only remembers the last commit under
+   * each lock.
+   */
   readonly queue: SerialQueue;
 }
 
-/** The state includes every commit that was acknowledged or read before this call. */
-export async function readFresh(call: Call, keys?: readonly string[]): Promise<State> {
+/** Reads a certified state that includes every commit acknowledged or read before this call. */
+export async function readFresh(call: MetadataCall, keys?: readonly string[]): Promise<State> {
   const heads = await askForHeads(call);
   const atLeast = heads[0]!.number;
   const state = await retry(call, 'the sequencer', () => askSequencer(call, { atLeast, keys }));
@@ -53,16 +59,20 @@ export async function readFresh(call: Call, keys?: readonly string[]): Promise<S
   return state;
 }
 
-/** Resolves when a quorum has stored the certificate. Signs again only with proof that the last signature is void. */
+/**
+ * Commits changes, and resolves once a quorum of witnesses has stored the new head. It only signs
+ * the changes a second time if it has proof that the first commit can never be applied.
+ */
 export async function commitChanges(
-  call: Call,
+  call: MetadataCall,
   holder: Holder,
   changes: readonly Update[],
 ): Promise<void> {
   const key = markKey(holder);
   let isInDoubt = false;
   try {
-    // A commit that is signed for an old mark can never land.
+    // Read the lock's current mark first, because a commit that's based on an outdated mark can
+    // never be applied.
     const { atLeast } = holder;
     let state = await retry(call, 'the sequencer', () =>
       askSequencer(call, { atLeast, keys: [key] }),
@@ -75,12 +85,12 @@ export async function commitChanges(
         { origin: call.log.origin, previous, changes },
         holder.certification,
       );
-      // A fence changes no file, and may be repeated.
+      // A commit without changes is only a fence, so it's safe to repeat and is never in doubt.
       isInDoubt = changes.length > 0;
       state = await retry(call, 'the sequencer', async () => {
-        const answer = await askSequencer(call, { commit });
-        if (answer.head.number > number && readMark(answer.trie, holder).digest !== previous)
-          return answer;
+        const response = await askSequencer(call, { commit });
+        if (response.head.number > number && readMark(response.trie, holder).digest !== previous)
+          return response;
         throw new HoldfastError('unavailable', "The commit hasn't been certified.");
       });
       const mark = readMark(state.trie, holder);
@@ -99,7 +109,7 @@ export async function commitChanges(
   }
 }
 
-function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
+function askForHeads(call: MetadataCall, offered?: Head): Promise<Head[]> {
   const { log, group, signal } = call;
   const options = { clock: group.clock, fetch: group.fetch, signal };
   return retry(call, 'the witnesses', () =>
@@ -111,14 +121,14 @@ function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
 }
 
 async function askSequencer(
-  { log, send, signal }: Call,
+  { log, send, signal }: MetadataCall,
   request: SequencerRequest,
 ): Promise<State> {
-  const answer = await abortable(send(JSON.stringify(request)), signal).catch((error) => {
+  const response = await abortable(send(JSON.stringify(request)), signal).catch((error) => {
     throw new HoldfastError('unavailable', errorMessage(error?.cause ?? error));
   });
   try {
-    return log.readState(answer);
+    return log.readState(response);
   } catch (error) {
     throw new HoldfastError(
       'invalid-proof',
@@ -127,8 +137,12 @@ async function askSequencer(
   }
 }
 
-/** Repeats a request until the call ends. A wrong proof is reported at once. */
-async function retry<T>({ group, signal }: Call, party: string, ask: () => Promise<T>): Promise<T> {
+/** Retries a request until the call times out or is aborted. An invalid proof isn't retried. */
+async function retry<T>(
+  { group, signal }: MetadataCall,
+  party: string,
+  ask: () => Promise<T>,
+): Promise<T> {
   let why = 'The request timed out.';
   for (let attempt = 0; !signal.aborted; attempt++) {
     try {

@@ -28,18 +28,24 @@ import type { FileMetadata } from './file-metadata.ts';
 import type { MetadataLog, State } from './log.ts';
 import { hashJson, listLeaves, lookUp, type Trie, type Update } from './trie.ts';
 
-/** With these limits, a commit and its proof fit into one request and one write. */
+/** Limits on a commit's size, so that the commit and its proof fit in one request and one write. */
 export const CHANGES_MAX = 32;
 const PATH_BYTES_MAX = 512;
 const FILE = 'file/';
 
 export interface Commit {
   readonly origin: string;
-  /** The digest of the last commit under the lock. Empty for the first. */
+  /**
+   * The digest of the previous commit under the same lock, or an empty string if there isn't one.
+   */
   readonly previous: string;
-  /** Random, so that the proof of an earlier, equal commit cannot acknowledge this one. */
+  /**
+   * A random value, so that the proof of an earlier, identical commit can't acknowledge this one.
+   */
   readonly nonce: string;
-  /** By path. A commit without changes is a fence. */
+  /**
+   * Each changed path with its new value. A commit without changes only fences off older holders.
+   */
   readonly changes: readonly Update[];
   readonly certificate: string;
   readonly signature: string;
@@ -126,7 +132,7 @@ export function acceptCommit(
   return listUpdates(commit, writer);
 }
 
-/** The mark comes first. */
+/** Returns a commit's trie updates, starting with the lock's high-water mark. */
 export function listUpdates(commit: Commit, writer: Writer): Update[] {
   const files = commit.changes.map(([path, value]): Update => [fileKey(path), value]);
   return [
@@ -135,7 +141,10 @@ export function listUpdates(commit: Commit, writer: Writer): Update[] {
   ];
 }
 
-/** Errors: `invalid-argument`, `wrong-lock`. */
+/**
+ * Checks that the writer's lock protects every path, and throws `wrong-lock` if it doesn't. Throws
+ * `invalid-argument` if there are too many paths, or if one is malformed or repeated.
+ */
 export function checkPaths(
   { line }: MetadataLog,
   { lock }: Writer,
@@ -184,7 +193,10 @@ export function markKey({ lock }: Pick<Writer, 'lock'>): string {
   return `mark/${lock}`;
 }
 
-/** Refuses `./a` and the like, which would give one file two places. Errors: `invalid-argument`. */
+/**
+ * Returns the trie key for a file. Throws `invalid-argument` for a path that isn't normalized, such
+ * as `./a`, because one file could otherwise have two keys.
+ */
 export function fileKey(path: string): string {
   const isText =
     typeof path === 'string' && path.isWellFormed() && Buffer.byteLength(path) <= PATH_BYTES_MAX;
@@ -194,14 +206,20 @@ export function fileKey(path: string): string {
   );
 }
 
-/** Returns the value of a file's leaf. Errors: `invalid-argument`. */
+/**
+ * Returns `SIZE SHA256` for a file's content. Throws `invalid-argument` unless it's a string or
+ * bytes.
+ */
 export function hashContent(data: Uint8Array | string): string {
   if (typeof data !== 'string' && !ArrayBuffer.isView(data))
     throw invalidArgument('data must be a string or a Uint8Array.');
   return `${Buffer.byteLength(data)} ${createHash('sha256').update(data).digest('hex')}`;
 }
 
-/** `undefined` claims that there is no such file. Errors: `invalid-proof`. */
+/**
+ * Throws `invalid-proof` unless `data` matches the file's certified size and hash. Pass `undefined`
+ * to check that the file doesn't exist.
+ */
 export function checkContent(
   { head, trie }: State,
   path: string,

@@ -29,8 +29,8 @@ async function start() {
   });
   const witnesses = group.open('alice');
   const sequencer = new LogSequencer(locks, witnesses, key);
-  const open = (answer = (request: string) => sequencer.handle(request)) =>
-    guardMetadata({ handle: answer }, { locks, witnesses });
+  const open = (handle = (request: string) => sequencer.handle(request)) =>
+    guardMetadata({ handle }, { locks, witnesses });
   const orders = await open();
   const record = (data: string, guard = orders, signal?: AbortSignal) =>
     guard.withLock('orders/42', (files) => files.record('42.json', data), { signal });
@@ -48,7 +48,7 @@ async function start() {
   };
 }
 
-test('readers see commits and deletions with one witness down, and no garbage stays', async () => {
+test('reads reflect commits and deletions while one witness is down, and old records are cleaned up', async () => {
   const { group, orders, stored } = await start();
   group.network = (sent) => (sent.to === 'a' ? down() : group.deliver(sent));
   expect(await orders.list()).toEqual([]);
@@ -66,11 +66,11 @@ test('readers see commits and deletions with one witness down, and no garbage st
   await expect(orders.verify('42.json', 'unpaid')).rejects.toThrow('has different content');
   await expect(orders.verify('42.json', undefined)).rejects.toThrow('exists');
   await expect(orders.verify('42.pdf', '')).rejects.toThrow('does not exist');
-  // The file, its mark, and the progress.
+  // The store only has three records: the remaining file, its lock's mark, and the log's progress.
   expect(await stored()).toHaveLength(3);
 });
 
-test('wrong paths, locks and grants are rejected', async () => {
+test("rejects an invalid path, the wrong lock, and a grant that witnesses haven't certified", async () => {
   const { locks, orders } = await start();
   const rejected = (call: Promise<unknown>, code: string) =>
     expect(call).rejects.toMatchObject({ code, outcome: 'rejected' });
@@ -97,7 +97,7 @@ test('wrong paths, locks and grants are rejected', async () => {
   expect(await orders.list()).toEqual([]);
 });
 
-test('holders of different locks commit at once through sequencers that share a store', async () => {
+test('holders of different locks can commit concurrently through sequencers that share a store', async () => {
   const { locks, witnesses, orders } = await start();
   await Promise.all(
     [...'1234'].map(async (name) => {
@@ -111,14 +111,14 @@ test('holders of different locks commit at once through sequencers that share a 
   expect((await orders.list()).map(({ path }) => path)).toEqual([...'1234']);
 });
 
-test('a commit that the sequencer applies and denies is applied once, and acknowledged', async () => {
+test('a commit succeeds exactly once if the sequencer applies it but reports an error', async () => {
   const { sequencer, open, orders, record, log } = await start();
   let hasDenied = false;
   await record(
     'paid',
     await open(async (request) => {
-      const answer = await sequencer.handle(request);
-      if (hasDenied || !isWrite(request)) return answer;
+      const response = await sequencer.handle(request);
+      if (hasDenied || !isWrite(request)) return response;
       hasDenied = true;
       await orders.withLock('orders/7', () => {});
       throw new Error('refused');
@@ -128,8 +128,8 @@ test('a commit that the sequencer applies and denies is applied once, and acknow
 });
 
 test.each([
-  ['cannot land after the fence of the next holder', true, undefined],
-  ['lands without that fence (control)', false, 'late'],
+  ["can't be applied after the next holder's fence", true, undefined],
+  ['is applied late if the next holder never fences (control)', false, 'late'],
 ])('a withheld commit has an unknown outcome, and %s', async (_, isFenced, content) => {
   const { sequencer, open, orders, record } = await start();
   const giveUp = new AbortController();
@@ -147,14 +147,14 @@ test.each([
   await orders.verify('42.json', content);
 });
 
-test('the answers to an earlier commit do not acknowledge an equal one', async () => {
+test("replaying the responses to an earlier commit doesn't acknowledge a new, identical commit", async () => {
   const { locks, witnesses, sequencer, open } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses, ttl: '1m' });
-  const answers: string[] = [];
+  const responses: string[] = [];
   const recording = await open(
-    async (request) => answers[answers.push(await sequencer.handle(request)) - 1]!,
+    async (request) => responses[responses.push(await sequencer.handle(request)) - 1]!,
   );
-  const replaying = await open(async () => answers.shift() ?? '');
+  const replaying = await open(async () => responses.shift() ?? '');
   for (const data of ['busy', 'idle'])
     await recording.withFence(grant, (files) => files.record('42.json', data));
   await expect(
@@ -162,7 +162,7 @@ test('the answers to an earlier commit do not acknowledge an equal one', async (
   ).rejects.toMatchObject({ code: 'invalid-proof' });
 });
 
-test('commits under different locks do not make each other sign again', async () => {
+test("concurrent commits under different locks don't force each other to retry", async () => {
   const { sequencer, open } = await start();
   let writes = 0;
   const guard = await open((request) => {
@@ -177,7 +177,7 @@ test('commits under different locks do not make each other sign again', async ()
   expect(writes).toBe(8);
 });
 
-test('parallel work under one grant takes turns', async () => {
+test('concurrent callbacks that share a grant commit one at a time, without retries', async () => {
   const { locks, witnesses, sequencer, open } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   let commits = 0;
@@ -203,7 +203,7 @@ test('a holder can continue with a standby sequencer', async () => {
   });
 });
 
-test('a commit that a later one hides is not signed again, and ends its handle', async () => {
+test("if a later commit hides a commit's outcome, the holder doesn't retry and later calls fail too", async () => {
   const { locks, witnesses, sequencer, open, orders } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
@@ -221,23 +221,23 @@ test('a commit that a later one hides is not signed again, and ends its handle',
 
 test('rejects an outdated state even if old witness responses are replayed', async () => {
   const { group, sequencer, open, record } = await start();
-  const answers = new Map<string, string>();
+  const responses = new Map<string, string>();
   await record('unpaid');
   const old = await sequencer.handle(EVERYTHING);
   const reader = await open(async () => old);
   group.network = async (sent) =>
-    new Response(answers.set(sent.to, await (await group.deliver(sent)).text()).get(sent.to));
+    new Response(responses.set(sent.to, await (await group.deliver(sent)).text()).get(sent.to));
   await reader.verify('42.json', 'unpaid');
   group.network = group.deliver;
   await record('paid');
   await expect(reader.stat('42.json')).rejects.toThrow('the witnesses have already seen commit 4');
-  group.network = async ({ to }) => new Response(answers.get(to));
+  group.network = async ({ to }) => new Response(responses.get(to));
   await expect(reader.stat('42.json', { waitTimeout: 200 })).rejects.toMatchObject({
     code: 'unavailable',
   });
 });
 
-test('a witness signs one valid commit for each number, and a refusal changes nothing', async () => {
+test("a witness only signs one commit for each number, and invalid proposals don't use up that vote", async () => {
   const { group, locks, witnesses, sequencer, log } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const writer = await witnesses.verify(grant.certification!.certificate);
@@ -266,12 +266,12 @@ test('a witness signs one valid commit for each number, and a refusal changes no
     [request({ commit: sign('42.pdf') }), 409],
     [request(), 200],
   ]) {
-    const answer = await group.deliver({
+    const response = await group.deliver({
       to: 'a',
       path: '/sign-commit',
       body: JSON.stringify(body),
     });
-    expect(answer.status, await answer.text()).toBe(status);
+    expect(response.status, await response.text()).toBe(status);
   }
 });
 
@@ -281,7 +281,7 @@ test('a successor log includes a commit that was certified but not stored, and f
   const guard = await open(async (request) => {
     if (!isWrite(request)) return await sequencer.handle(request);
     group.network = (sent) =>
-      group.deliver(sent).then((answer) => (sent.path === '/head' ? down() : answer));
+      group.deliver(sent).then((response) => (sent.path === '/head' ? down() : response));
     return await sequencer.handle(request).finally(() => giveUp.abort());
   });
   await expect(record('paid', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
@@ -297,7 +297,7 @@ test('a successor log includes a commit that was certified but not stored, and f
   await expect(sequencer.load()).rejects.toThrow('Use the newest policy');
 });
 
-test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {
+test("rejects a log whose witnesses were replaced, and restores a store's missing leaf from the witnesses", async () => {
   const { group, locks, witnesses, record, stored } = await start();
   await using others = await startLocalGroup();
   const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);

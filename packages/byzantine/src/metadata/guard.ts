@@ -18,7 +18,7 @@ import {
 } from 'holdfast/internal';
 import { postText } from '../ask.ts';
 import { requireGroup } from '../group.ts';
-import { type Call, commitChanges, type Holder, readFresh } from './client.ts';
+import { commitChanges, type Holder, type MetadataCall, readFresh } from './client.ts';
 import {
   checkContent,
   checkMark,
@@ -35,7 +35,9 @@ import type { Sequencer } from './sequencer.ts';
 import { type Update, writeProof } from './trie.ts';
 
 const WAIT_MS = 30_000;
-/** A list of all files comes in one answer. */
+/**
+ * The size limit for a sequencer's response. It's large because `list` returns every file at once.
+ */
 const RESPONSE_BYTES_MAX = 2 ** 27;
 
 /** Options for {@link guardMetadata}. @beta */
@@ -94,7 +96,7 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
   prove(path: string, options?: WaitOptions): Promise<string>;
 }
 
-type RunCall = <T>(callback: (call: Call) => Promise<T>) => Promise<T>;
+type RunCall = <T>(callback: (call: MetadataCall) => Promise<T>) => Promise<T>;
 
 /**
  * Creates a guard that has witnesses certify file sizes and hashes, so you can detect outdated or
@@ -201,10 +203,14 @@ async function verifyHolder(
 
 function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): CertifiedFiles {
   let doubt: HoldfastError | undefined;
-  const inTurn = <T>(paths: readonly string[], callback: (call: Call) => Promise<T>): Promise<T> =>
+  const inTurn = <T>(
+    paths: readonly string[],
+    callback: (call: MetadataCall) => Promise<T>,
+  ): Promise<T> =>
     run((call) =>
       holder.queue.next(async () => {
-        // The commit in doubt could still land, after a read that has missed it.
+        // Fail every call after a commit that's in doubt, because that commit could still be
+        // applied after a read has missed it.
         if (doubt) throw doubt;
         checkPaths(call.log, holder, paths);
         return await callback(call).catch((error) => {

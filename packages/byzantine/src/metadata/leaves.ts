@@ -7,7 +7,7 @@ import type { StoredRecord } from 'holdfast';
 import { type Change, type Page, type PrefixQuery, readPages } from 'holdfast/backend';
 import { hashJson, type Trie, type Update, update } from './trie.ts';
 
-/** Room for the largest commit, and within the limits of a backend. */
+/** Enough changes for the largest commit, while staying within a backend's limit for one write. */
 const CHANGES_PER_WRITE = 64;
 
 export async function readLeaves(

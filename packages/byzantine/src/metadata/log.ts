@@ -13,11 +13,11 @@ import { type FilesLine, type Policy, requiredSigners, verifyCheckpoint } from '
 import { appendLeaf, hashLeaf, isIncluded, type LastLeaf } from '../tree.ts';
 import { hashJson, readProof, type Trie } from './trie.ts';
 
-/** A certified commit, or the start of the log with the number 0. */
+/** A certified commit. Number 0 stands for the start of the log, before any commits. */
 export interface Head {
   readonly number: number;
   readonly root: string;
-  /** The proof of its entry (c2sp.org/tlog-proof). Empty at the start. */
+  /** The commit's proof file (c2sp.org/tlog-proof), or an empty string for number 0. */
   readonly text: string;
   readonly last?: LastLeaf;
   readonly cosignatures: readonly Signed[];
@@ -28,17 +28,23 @@ export interface State {
   readonly trie: Trie;
 }
 
-/** Returns the line of the policy that starts a log. */
+/** Returns the `files` line that defines a log in a policy file. */
 export function writeFilesLine(line: Omit<FilesLine, 'id'>, policy: Policy): string {
   return `files ${line.key.text} ${line.lock} ${line.generation} ${line.root} ${computeId(line, policy)}`;
 }
 
-/** The generation of a successor counts the commits that it includes, so a witness sees whether one is left out. */
+/**
+ * Returns the generation number for a log's successor. The number grows with the commits that the
+ * successor includes, so a witness can tell if it leaves one out.
+ */
 export function nextGeneration(generation: number, commits: number): number {
   return generation + commits + 1;
 }
 
-/** A new witness does not know the votes of its predecessor. So the id binds a log to its witnesses. */
+/**
+ * Computes an ID that ties a log to its witnesses. Replacing a witness requires a new log, because
+ * the new witness doesn't know how its predecessor voted.
+ */
 function computeId({ key, lock, generation, root }: Omit<FilesLine, 'id'>, policy: Policy): string {
   const witnesses = policy.witnesses.map((witness) => witness.key.text).sort();
   return hashJson([key.text, lock, generation, root, witnesses, requiredSigners(policy)]).slice(
@@ -50,7 +56,9 @@ function computeId({ key, lock, generation, root }: Omit<FilesLine, 'id'>, polic
 export class MetadataLog {
   readonly policy: Policy;
   readonly line: FilesLine;
-  /** The first line of its checkpoints. A successor has the same name, and another origin. */
+  /**
+   * The first line of this log's checkpoints. A successor log keeps the name but gets a new origin.
+   */
   readonly origin: string;
   #lastRead: Head | undefined;
 
@@ -60,7 +68,10 @@ export class MetadataLog {
     this.origin = `${line.key.name}/${line.id}`;
   }
 
-  /** Finds it by its name or origin. The only log of a policy needs neither. Errors: `invalid-argument`. */
+  /**
+   * Finds a log by its name or origin. You can omit `name` if the policy only has one log. Throws
+   * `invalid-argument` unless exactly one log matches and its ID fits the policy's witnesses.
+   */
   static find(policy: Policy, name?: string): MetadataLog {
     const [log, another] = policy.files
       .map((line) => new MetadataLog(policy, line))
@@ -79,7 +90,7 @@ export class MetadataLog {
     );
   }
 
-  /** Errors: `invalid-proof`, `invalid-argument`. */
+  /** Parses a head and verifies its signatures. Throws `invalid-proof` or `invalid-argument`. */
   readHead(given: unknown): Head {
     if (typeof given !== 'string')
       throw new HoldfastError('invalid-proof', 'This is not a file metadata proof.');
@@ -119,7 +130,7 @@ export class MetadataLog {
     return { head, trie: readProof(given?.proof, head.root) };
   }
 
-  /** The line of a successor that starts with the state of `head`. */
+  /** Returns the `files` line's fields for a successor log that starts from the given head. */
   draftSuccessor({ root, number }: Head): Omit<FilesLine, 'id'> {
     const { key, lock, generation } = this.line;
     return { key, lock, root, generation: nextGeneration(generation, number) };
@@ -134,7 +145,7 @@ export class MetadataLog {
 export interface DraftHead {
   readonly root: string;
   readonly last: LastLeaf;
-  /** The text to sign. */
+  /** The checkpoint text that the sequencer and the witnesses sign. */
   readonly checkpoint: string;
 }
 

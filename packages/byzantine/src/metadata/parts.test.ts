@@ -1,3 +1,5 @@
+/** Tests copying a trie in parts. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { listChanges, listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
@@ -21,7 +23,7 @@ function copy(
   return { trie, messages };
 }
 
-test('parts copy any trie over any other, and the changes are exactly their difference', async () => {
+test('a receiver can copy any trie in parts, and listChanges returns exactly what changed', async () => {
   await fc.assert(
     fc.property(batch, batch, (first, second) => {
       const older = update(null, first);
@@ -35,7 +37,7 @@ test('parts copy any trie over any other, and the changes are exactly their diff
   );
 });
 
-test('messages fit into an answer, and leave out what the receiver has', () => {
+test("each message fits in a witness's response, and skips nodes that the receiver already has", () => {
   const leaves = Array.from({ length: 2_000 }, (_, i): Update => [`${i}`.padEnd(500, '"'), 'x']);
   const older = update(null, leaves);
   const { trie, messages } = copy(older, null);
@@ -44,7 +46,7 @@ test('messages fit into an answer, and leave out what the receiver has', () => {
   expect(copy(update(older, [['new', 'x']]), older).messages.join().length).toBeLessThan(30_000);
 });
 
-test('a newer root discards no node, until the nodes of other tries are too many', () => {
+test('a receiver keeps its nodes when the root changes, until it has too many from other tries', () => {
   const build = (size: number, value: string) =>
     update(
       null,
@@ -63,7 +65,7 @@ test('a newer root discards no node, until the nodes of other tries are too many
   expect(listGaps(receiver.fill(hashTrie(second), []))).toEqual([]);
 }, 60_000);
 
-test('a part with another hash fills no gap', () => {
+test("a receiver ignores a part whose hash doesn't match the gap", () => {
   const [certified, forged] = ['paid', 'unpaid'].map((value) =>
     update(null, [
       ['a', value],

@@ -17,19 +17,30 @@ import {
 } from './trie.ts';
 
 const PATHS_MAX = 128;
-/** A deeper part would mostly repeat what a receiver with an older trie has. */
+/**
+ * How many levels of the trie one part covers. Deeper parts would mostly repeat nodes that the
+ * receiver already has from an older trie.
+ */
 const PART_DEPTH = 5;
-/** The parts of one message end after this size, which leaves room for one more leaf in the answer of a witness. */
+/**
+ * We stop adding to a message at this size, which leaves room for one more leaf within the size
+ * limit for a witness's response.
+ */
 const PARTS_BYTES = 32_768;
-/** A branch with the hash of one child. */
+/** The approximate size of a serialized branch, including one child's hash. */
 const BRANCH_BYTES = 54;
-/** A receiver may keep this many nodes, and twice those of its copy, before it drops the nodes of other tries. */
+/**
+ * A receiver can keep this many nodes, plus twice the size of the trie it's copying, before it
+ * drops the nodes that belong to other tries.
+ */
 const SPARE_NODES = 50_000;
 
-/** The branches that are known to have no gap. With it, a search skips what has been copied. */
+/**
+ * Branches that are known to have no gaps, so that searches can skip what's already been copied.
+ */
 const whole = new WeakSet<object>();
 
-/** Returns the paths of the first gaps. */
+/** Returns the paths of a trie's first gaps, up to `PATHS_MAX`. */
 export function listGaps(trie: Trie): string[] {
   const paths: string[] = [];
   const search = (node: Node, path: string): void => {
@@ -45,12 +56,18 @@ export function listGaps(trie: Trie): string[] {
   return paths;
 }
 
-/** Keeps nodes by their hash. So a trie that changes while it is copied needs only its new nodes. */
+/**
+ * Assembles a trie from parts. It keeps nodes by hash, so if the trie changes during a transfer,
+ * only the new nodes have to be sent.
+ */
 export class PartReceiver {
   #nodes = new Map<string, Node>();
   #sizeMax = SPARE_NODES;
 
-  /** Returns what is known of the trie of `root`, and keeps the nodes of `parts` that belong to it. `older` has no gaps. */
+  /**
+   * Builds as much as it can of the trie whose hash is `root`, and keeps any nodes from `parts`
+   * that belong in it. It also reuses nodes from the `older` tries, which must not have gaps.
+   */
   fill(root: string, older: readonly Trie[], parts: readonly Trie[] = []): Trie {
     if (root === hashTrie(null)) return null;
     const offered = indexNodes(parts);
@@ -69,7 +86,8 @@ export class PartReceiver {
       this.#nodes.set(hash, node);
       return node;
     };
-    // The search marks the branches of older tries as whole.
+    // `listGaps` is called for its side effect, which is to mark the older tries' branches as
+    // whole.
     for (const one of older) listGaps(one);
     return fill(
       root,
@@ -77,7 +95,7 @@ export class PartReceiver {
     );
   }
 
-  /** Keeps only the nodes of `copy` if there are too many others. */
+  /** If the receiver holds too many nodes, drops the ones that aren't part of `copy`. */
   trim(copy: Trie): void {
     if (this.#nodes.size <= this.#sizeMax) return;
     this.#nodes = indexNodes([copy]);
@@ -100,7 +118,7 @@ function indexNodes(tries: readonly Trie[]): Map<string, Node> {
   return nodes;
 }
 
-/** The nodes of another trie that may be at one side of a branch with this bit. */
+/** Returns the nodes in another trie that could match one side of a branch that splits on `bit`. */
 function descend(node: Node, bit: number, side: number): Node[] {
   if (typeof node === 'string') return [];
   if ('key' in node || node.bit > bit) return [node];
@@ -108,7 +126,7 @@ function descend(node: Node, bit: number, side: number): Node[] {
   return node.children.flatMap((child) => descend(child, bit, side));
 }
 
-/** Returns a part for each of the first paths. Ignores what is not a path of this trie. */
+/** Returns a part for each requested path until the message is full. Invalid paths are ignored. */
 export function writeParts(trie: Trie, paths: unknown): Proof[] {
   let leftBytes = PARTS_BYTES;
   const write = (node: Node, depth: number): Proof => {
@@ -135,19 +153,22 @@ function findNode(trie: Trie, path: unknown): Trie {
   return node;
 }
 
-/** Errors: `invalid-proof`. */
+/** Parses the parts in a message. Throws `invalid-proof` if one is malformed. */
 export function readParts(given: unknown): Node[] {
   return Array.isArray(given) ? given.map((part) => readNode(part)) : [];
 }
 
-/** Returns the updates that turn one trie without gaps into another. It skips the nodes that they share. */
+/**
+ * Returns the updates that turn `from` into `to`, skipping the subtrees they share. Neither trie
+ * may have gaps.
+ */
 export function listChanges(from: Trie, to: Trie): Update[] {
   const deleted = listOwnLeaves(from, to).filter(([key]) => lookUp(to, key) === undefined);
   const written = listOwnLeaves(to, from).filter(([key, value]) => lookUp(from, key) !== value);
   return [...written, ...deleted.map(([key]): Update => [key, null])];
 }
 
-/** Includes every leaf that `other` lacks, and a few more. */
+/** Returns every leaf of `trie` that isn't in `other`. It may also return a few that are. */
 function listOwnLeaves(trie: Trie, other: Trie): Update[] {
   const list = (node: Node, near: readonly Node[]): Update[] => {
     if (typeof node === 'string' || near.some((one) => hashTrie(one) === hashTrie(node))) return [];

@@ -23,7 +23,7 @@ const record = (guard: MetadataGuard, name: string, data = 'paid') =>
 const listPaths = async (guard: MetadataGuard) => (await guard.list()).map(({ path }) => path);
 
 async function newStore(from?: LockClient): Promise<LockClient> {
-  // Calls within one process never yield to the timers that renew a session.
+  // Use a long TTL, because in-process calls never yield to the timers that renew the session.
   const locks = await connect('memory:', { ttl: '5m' });
   onTestFinished(() => locks.close());
   const { items = [] } = (await from?.backend.records({ prefix: 'sequencer/', limit: 100 })) ?? {};
@@ -63,7 +63,7 @@ test.each([
   ['a backup', 'a successor'],
   ['an empty store', 'the same log'],
   ['an empty store', 'a successor'],
-])('a sequencer on %s gets every certified file, in %s', async (from, log) => {
+])('a sequencer that starts from %s recovers every certified file into %s', async (from, log) => {
   const { group, store, open, continueLog, orders } = await start();
   for (const name of '123') await record(orders, name);
   const restored = await newStore(from === 'a backup' ? store : undefined);
@@ -79,7 +79,7 @@ test.each([
   expect(await listPaths(await open(restored, policy))).toEqual([...'1345']);
 });
 
-test('a running sequencer whose store is behind catches up, for a reader and for a holder', async () => {
+test('a running sequencer with an outdated store catches up before it serves a read or a commit', async () => {
   const { store, open, orders } = await start();
   await record(orders, '1');
   const [reading, writing] = [await open(await newStore(store)), await open(await newStore(store))];
@@ -89,7 +89,7 @@ test('a running sequencer whose store is behind catches up, for a reader and for
   await writing.verify('2', 'refunded');
 });
 
-test('votes for a commit that the sequencer has lost stop the log, and its successor has every file', async () => {
+test('a log gets stuck if the sequencer loses a commit that witnesses voted for, but a successor log has every file', async () => {
   const { group, open, continueLog, orders } = await start();
   await record(orders, '1');
   group.network = (sent) =>
@@ -114,27 +114,30 @@ test.each([
   ['sends other files', (text: string) => new Response(text.replaceAll('"4 ', '"5 '))],
   ['sends nonsense', () => new Response('{"parts":[[0],7]}')],
   ['sends nothing new', () => new Response('{"parts":[]}')],
-  ['says nothing', () => new Promise<Response>(() => {})],
-])('one honest signer is enough to get the files, if a liar %s', async (_, lie) => {
-  const { group, open, stop, orders } = await start();
-  stop('d');
-  for (const name of '123') await record(orders, name);
-  const certified = await orders.list();
-  group.network = async (sent) => {
-    if (sent.path !== '/get-leaves') return await group.deliver(sent);
-    if (sent.to === 'a') return await lie(await (await group.deliver(sent)).text());
-    if (sent.to === 'b') return await down();
-    await new Promise((resolve) => setTimeout(resolve, 20));
-    return await group.deliver(sent);
-  };
-  expect(await (await open(await newStore())).list()).toEqual(certified);
-});
+  ['never responds', () => new Promise<Response>(() => {})],
+])(
+  'a sequencer recovers the files from one honest witness while a Byzantine witness %s',
+  async (_, lie) => {
+    const { group, open, stop, orders } = await start();
+    stop('d');
+    for (const name of '123') await record(orders, name);
+    const certified = await orders.list();
+    group.network = async (sent) => {
+      if (sent.path !== '/get-leaves') return await group.deliver(sent);
+      if (sent.to === 'a') return await lie(await (await group.deliver(sent)).text());
+      if (sent.to === 'b') return await down();
+      await new Promise((resolve) => setTimeout(resolve, 20));
+      return await group.deliver(sent);
+    };
+    expect(await (await open(await newStore())).list()).toEqual(certified);
+  },
+);
 
-test("a witness that missed commits signs only once it has their files, and doesn't keep garbage", async () => {
+test('a witness that missed commits only signs again once it has their metadata, and deletes old records', async () => {
   const { group, open, stop, orders } = await start();
   await record(orders, 'old');
   stop('a');
-  // Their leaves need more than one write.
+  // Use enough files that storing their leaves takes more than one write.
   const names = Array.from({ length: 33 }, (_, i) => `${i}`);
   for (const name of names) await record(orders, name);
   await orders.withLock('orders/old', (files) => files.delete('old'));
@@ -149,12 +152,12 @@ test("a witness that missed commits signs only once it has their files, and does
   group.network = (sent) =>
     sent.to !== 'a' && sent.path === '/get-leaves' ? down() : group.deliver(sent);
   expect(await listPaths(await open(await newStore()))).toEqual(names.sort());
-  // The files, their marks, the mark of the deleted file, and the last vote.
+  // The witness stores 33 files, their 33 marks, the deleted file's mark, and its last vote.
   const { items } = await group.backends[0]!.records({ prefix: 'witness/files/', limit: 1_000 });
   expect(items).toHaveLength(33 + 33 + 1 + 1);
 });
 
-test('a witness that has missed commits signs again, although commits are faster than each transfer', async () => {
+test('a witness that missed commits catches up even if new commits arrive during every transfer', async () => {
   const { group, stop, orders } = await start();
   stop('d');
   for (let i = 0; i < 20; i++) await record(orders, `${i}`);
@@ -162,9 +165,9 @@ test('a witness that has missed commits signs again, although commits are faster
   let commit = Promise.withResolvers<void>();
   group.network = async (sent) => {
     if (sent.to === 'd' && sent.path === '/put-leaves') await commit.promise;
-    const answer = await group.deliver(sent);
-    hasSigned ||= sent.to === 'd' && sent.path === '/sign-commit' && answer.ok;
-    return answer;
+    const response = await group.deliver(sent);
+    hasSigned ||= sent.to === 'd' && sent.path === '/sign-commit' && response.ok;
+    return response;
   };
   for (let i = 0; i < 12 && !hasSigned; i++) {
     await record(orders, `new-${i}`);
@@ -193,7 +196,7 @@ test.each(['its own store', 'a backup', 'an empty store'])(
       await expect(open(used, early).then(use)).rejects.toThrow('leaves out commit 4');
     const policy = await continueLog();
     await group.restart(policy);
-    // Witness d may have voted for the refused successor, and must sign now.
+    // Witness d may have voted for the rejected successor. Stop a, so that d has to sign this one.
     stop('a');
     const next = await open(used, policy);
     await record(next, '2');
@@ -201,7 +204,7 @@ test.each(['its own store', 'a backup', 'an empty store'])(
   },
 );
 
-test('a witness with a commit that was never acknowledged joins a successor once that has a commit', async () => {
+test("a witness that stored an unacknowledged commit joins the successor log after that log's first commit", async () => {
   const { group, open, continueLog, stop, orders } = await start();
   await record(orders, '1');
   const policy = await continueLog();
@@ -221,7 +224,7 @@ test('a witness with a commit that was never acknowledged joins a successor once
   expect(await listPaths(next)).toEqual([...'134']);
 });
 
-test('a sequencer on a backup drops an old proposal of a holder that has been revoked since', async () => {
+test('a sequencer restored from a backup drops an old proposal whose holder has since been revoked', async () => {
   const { group, store, open, orders } = await start();
   let backup: Promise<LockClient> | undefined;
   group.network = async (sent) => {
@@ -251,7 +254,7 @@ test.each(['/head', '/get-leaves'])(
   },
 );
 
-test('a witness gives the files to no stranger', async () => {
+test("a witness rejects a request for file metadata that isn't signed with the log's key", async () => {
   const { group, orders } = await start();
   await record(orders, '1');
   const log = MetadataLog.find(group.open().policy);
@@ -276,7 +279,8 @@ test("a replaced log isn't accepted as current, even if the witnesses' old polic
   await expect(orders.withLock('orders/42', () => {}, { waitTimeout: '2s' })).rejects.toThrow(
     'has been replaced',
   );
-  // The network asks as `sequencer continue` does, but the answers sign that request.
+  // The attacker adds `mayHaveEnded` to each request, as `sequencer continue` does. That fails
+  // because the witnesses sign the request that they received.
   group.network = (sent) =>
     group.deliver({
       ...sent,

@@ -14,14 +14,14 @@ import { type Head, MetadataLog, nextGeneration, type State } from './log.ts';
 import { listChanges, listGaps, PartReceiver } from './parts.ts';
 import { hashJson, hashTrie, type Trie, type Update, update } from './trie.ts';
 
-/** The last vote for any log of one name. */
+/** This witness's last vote in a log or any of its successors. */
 interface Vote {
   readonly origin: string;
   readonly generation: number;
   readonly updates: readonly Update[];
 }
 
-/** The newest certified commit of any log of one name. */
+/** The newest certified commit in a log or any of its successors. */
 interface LastCommit {
   readonly generation: number;
   readonly number: number;
@@ -38,13 +38,13 @@ interface VoteSteps<T> {
 }
 
 interface Copy {
-  /** The stored leaves. They are older than the head until all leaves of the head are here. */
+  /** The stored leaves. They lag behind the head until all of that head's leaves have arrived. */
   trie: Trie;
-  /** `trie` after the updates of the last vote. */
+  /** `trie` with the updates from this witness's last vote applied. */
   voted: Trie;
-  /** The nodes of all transfers and proposals since the last vote. */
+  /** The nodes from every transfer and proposal since this witness's last vote. */
   received: PartReceiver;
-  /** What the witness has of the state that the sequencer is sending. */
+  /** The trie that the sequencer is transferring, with gaps for the parts that haven't arrived. */
   target: Trie;
 }
 
@@ -70,7 +70,7 @@ function fill({ trie, voted, received }: Copy, root: string, parts?: readonly Tr
 export class Replica {
   readonly log: MetadataLog;
   readonly #store: SignerStore;
-  /** A successor has the same prefix, and so takes the leaves over. */
+  /** The key prefix for the leaves. A successor log has the same prefix, so it inherits them. */
   readonly #prefix: string;
   readonly #lastCommitKey: string;
   readonly #queue = new SerialQueue();
@@ -91,7 +91,10 @@ export class Replica {
     return new Replica(store, MetadataLog.find(policy, `${origin}`));
   }
 
-  /** Refuses a log that has ended, or that would undo a commit of its predecessor. Errors: `stale-token`. */
+  /**
+   * Throws `stale-token` if this log has been replaced, or if it omits a commit from its
+   * predecessor.
+   */
   async ensureCurrent(): Promise<void> {
     await this.#ensureNotEnded();
     await this.#ensureNoCommitIsSkipped();
@@ -120,7 +123,10 @@ export class Replica {
       );
   }
 
-  /** Stores the head if it is the newest. Returns the gaps in its leaves, or none if the witness is up to date. */
+  /**
+   * Stores `head` if it's the newest one. Returns the paths of the parts that are still missing
+   * from its trie, or an empty list if this witness is up to date.
+   */
   receive(head: Head, parts: readonly Trie[]): Promise<string[]> {
     return this.#inTurn(async (copy) => {
       const trie = fill(copy, head.root, parts);
@@ -143,10 +149,12 @@ export class Replica {
     { verify, sign }: VoteSteps<T>,
   ): Promise<T> {
     return this.#inTurn(async (copy) => {
-      // A witness that is behind follows the proposals that it refuses. Otherwise a busy log would outrun each transfer.
+      // Keep the nodes from every proposal, even one that we're too far behind to vote for.
+      // Otherwise, a busy log could change faster than the transfers that bring us up to date.
       for (const one of [state.trie, trie]) fill(copy, hashTrie(one), [one]);
       const newest = await this.#advance(copy, state.head);
-      // A sequencer may repeat a commit that another sequencer has completed.
+      // A newer head is fine if it has the proposed root, because one sequencer may retry a commit
+      // that another already completed.
       if (newest.number > state.head.number && newest.root !== hashTrie(trie))
         throw new HoldfastError(
           'stale-token',
@@ -171,7 +179,10 @@ export class Replica {
     });
   }
 
-  /** Errors: `unavailable`. */
+  /**
+   * Returns the trie with the given root hash. Throws `unavailable` if this witness doesn't have
+   * it.
+   */
   find(root: unknown): Promise<Trie> {
     return this.#inTurn(async ({ trie, voted }) => {
       for (const one of [trie, voted]) if (hashTrie(one) === root) return one;
@@ -182,12 +193,12 @@ export class Replica {
     });
   }
 
-  #inTurn<T>(work: (copy: Copy) => Promise<T>): Promise<T> {
+  #inTurn<T>(callback: (copy: Copy) => Promise<T>): Promise<T> {
     return this.#queue.next(async () => {
       await this.#ensureNotEnded();
       this.#copy ??= await this.#load();
       this.#copy.received.trim(this.#copy.target);
-      return await work(this.#copy);
+      return await callback(this.#copy);
     });
   }
 
@@ -206,15 +217,20 @@ export class Replica {
     return { record, last: record ? JSON.parse(record.value) : { generation: 0, number: 0 } };
   }
 
-  /** Returns the newest head. The stored leaves change only when all those of that head are here. */
+  /**
+   * Stores `offered` if it's newer than our head, and returns the newest head. The stored leaves
+   * are only updated once all of that head's leaves have arrived.
+   */
   async #advance(copy: Copy, offered: Head): Promise<Head> {
-    // A certified commit shows that a quorum has accepted the start of this log.
+    // Only check a log that has no commits yet. A certified commit proves that a quorum already
+    // accepted the log's starting point.
     if (offered.number === 0) await this.#ensureNoCommitIsSkipped();
     const head = await this.#storeHead(offered);
     const next = fill(copy, head.root);
     if (hashTrie(copy.trie) === head.root || listGaps(next).length > 0) return head;
     const changes = listChanges(copy.trie, next).map((one) => leafChange(this.#prefix, one));
-    // After a write that fails, only the store knows which leaves it has.
+    // Drop the cached copy during the writes. If one fails, we have to reload the leaves from the
+    // store.
     this.#copy = undefined;
     for (const some of splitWrites(changes))
       await this.#store.change(async () => ({ expect: [], changes: some }));

@@ -33,11 +33,14 @@ export interface Sequencer {
 
 export interface SequencerOptions {
   readonly witnesses: Witnesses;
-  /** The file with the secret key of the log. */
+  /** The path to the log's secret key file. */
   readonly key: string | URL;
 }
 
-/** The answer is a state: with a proof of the commit's mark, of the keys, or without keys of everything. */
+/**
+ * A commit or a read. The response to either one is a head and a proof. For a commit, the proof
+ * covers the lock's mark. For a read, it covers `keys`, or the entire trie if `keys` is undefined.
+ */
 export type SequencerRequest =
   | Pick<Proposal, 'commit'>
   | { readonly atLeast: number; readonly keys: readonly string[] | undefined };
@@ -56,7 +59,7 @@ interface Pending {
 
 /** A search for missed commits that's queued but hasn't started yet. */
 interface Refresh {
-  /** The highest commit number that its readers have asked for. */
+  /** The highest commit number that any waiting reader has asked for. */
   atLeast: number;
   readers: number;
   readonly done: Promise<void>;
@@ -89,7 +92,8 @@ export async function openSequencer(
     parseSecretKey(await readText(options.key, 'key')),
   );
   await sequencer.load();
-  // The holder of a stored proposal may be about to be revoked. If witnesses are down, the next commit tries again.
+  // Finish any stored proposal now, because its holder could be revoked later. If the witnesses are
+  // down, the next commit retries.
   await sequencer.recover().catch(() => {});
   return sequencer;
 }
@@ -170,13 +174,15 @@ export class LogSequencer implements Sequencer {
     return await this.#inTurn(async () => {
       const stored = await this.#catchUp();
       const { head, trie } = this.#state!;
-      // Otherwise the mark shows the holder which commit has come instead.
+      // If another commit got there first, skip this one. The holder finds out from the mark we
+      // return.
       if (commit.previous === readMark(trie, writer).digest) {
         const updates = acceptCommit(this.#log, { head, trie }, signed);
         const { checkpoint } = this.#log.draftHead(head, hashTrie(update(trie, updates)));
         const before = this.#prove(updates.map(([key]) => key));
         const proposal = { ...before, commit, signature: signNote(checkpoint, this.#key) };
-        // A stored proposal that the witnesses refuse would stop the log.
+        // Check the size before storing the proposal. If the witnesses rejected it later, the log
+        // would be stuck.
         if (Buffer.byteLength(JSON.stringify(proposal)) > BODY_BYTES_MAX)
           throw invalidArgument('This commit is too large. Split it into smaller commits.');
         await this.#save(stored, { head: head.text, pending: { proposal, updates } });
@@ -186,13 +192,16 @@ export class LogSequencer implements Sequencer {
     });
   }
 
-  async #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  async #inTurn<T>(callback: () => Promise<T>): Promise<T> {
     ensureRoom(this.#waiting);
     this.#waiting++;
-    return await this.#queue.next(work).finally(() => this.#waiting--);
+    return await this.#queue.next(callback).finally(() => this.#waiting--);
   }
 
-  /** Brings the store up to the newest commit that the witnesses know, and then the witnesses up to the store. */
+  /**
+   * Updates the store to the witnesses' newest commit, and then sends lagging witnesses any leaves
+   * they're missing.
+   */
   async recover(): Promise<void> {
     await this.#followWitnesses(await this.#catchUp());
     await this.load();
@@ -207,9 +216,10 @@ export class LogSequencer implements Sequencer {
       try {
         await this.#complete(stored, stored.progress.pending);
       } catch (error) {
-        // Witnesses refuse a proposal while they lack leaves.
+        // A witness that's missing leaves rejects every proposal, so start sending them.
         this.#supplier.supply(this.#log.policy.witnesses);
-        // A proposal that the log has passed is void, whatever the reason for its refusal is.
+        // If the log has moved past this proposal, drop it, no matter why the witnesses rejected
+        // it.
         if (await this.#followWitnesses(stored)) continue;
         if (!HoldfastError.is(error, 'stale-token')) throw error;
         throw new HoldfastError(
@@ -224,7 +234,8 @@ export class LogSequencer implements Sequencer {
     const trie = update(this.#state!.trie, updates);
     const draft = this.#log.draftHead(this.#state!.head, hashTrie(trie));
     const head = await certifyCommit(this.#log, { proposal, draft }, this.#group);
-    // A successor log starts from the head of the witnesses, so the stored leaves must never be ahead of it.
+    // Give the witnesses the new head before we store its leaves. A successor log starts from the
+    // witnesses' head, so our store must never be ahead of it.
     await exchangeHeads(this.#log, this.#group, { offered: head });
     await this.#save(stored, { head: head.text }, updates);
     this.#state = { head, trie };
@@ -232,7 +243,9 @@ export class LogSequencer implements Sequencer {
     this.#supplier.supply(this.#log.policy.witnesses.filter((one) => !hasSigned(one)));
   }
 
-  /** Returns false if the witnesses know no newer commit than the store. */
+  /**
+   * Restores the witnesses' newest commit into the store. Returns false if the store isn't behind.
+   */
   async #followWitnesses(stored: Stored): Promise<boolean> {
     const [newest] = await exchangeHeads(this.#log, this.#group);
     if (newest!.number <= this.#readHead(stored).number) return false;
@@ -241,8 +254,9 @@ export class LogSequencer implements Sequencer {
   }
 
   /**
-   * Reads the leaves again only if another sequencer has changed them. Gets those that are missing from the witnesses.
-   * Errors: `unavailable`; `stale-token` if the witnesses refuse this log.
+   * Loads the log's state, and only rereads the leaves if another sequencer changed them. Missing
+   * leaves are fetched from the witnesses. Throws `unavailable` if that fails, or `stale-token` if
+   * the witnesses reject this log.
    */
   async load(): Promise<Stored> {
     for (;;) {
@@ -260,19 +274,26 @@ export class LogSequencer implements Sequencer {
     }
   }
 
-  /** Replaces the stored leaves, `known`, with those of `head`. Gives up if another sequencer is faster. */
+  /**
+   * Replaces the stored leaves (`known`) with the leaves of `head`. Stops if another sequencer
+   * writes to the store first.
+   */
   async #restore(stored: Stored, head: Head, known: Trie): Promise<void> {
     const trie = await fetchLeaves(this.#link, head.root, known);
     const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
     for (const changes of splitWrites(listChanges(known, trie).map((one) => this.toChange(one)))) {
       if (!(await applyPlan(this.#locks, { expect, changes }, stored.epoch))) return;
     }
-    // A stored proposal for this head may have votes already.
+    // If the head hasn't changed, keep the stored proposal, because witnesses may have voted for
+    // it.
     if (stored.progress?.head !== head.text) await this.#save(stored, { head: head.text });
     this.#state = { head, trie };
   }
 
-  /** The store of a previous log counts as being at the start. Errors: `invalid-argument`. */
+  /**
+   * Returns the stored head, or the start of this log if the store belongs to an earlier log.
+   * Throws `invalid-argument` if the store belongs to any other log.
+   */
   #readHead({ progress }: Stored): Head {
     if (progress?.origin === this.#log.origin) return this.#log.readHead(progress.head);
     if (!progress || progress.generation < this.#log.line.generation) return this.#log.readHead('');
@@ -292,7 +313,9 @@ export class LogSequencer implements Sequencer {
     return readLeaves((query) => readRecords(this.#locks, query), this.#prefix);
   }
 
-  /** Returns false if another sequencer was faster. */
+  /**
+   * Stores the log's progress along with `updates`. Returns false if another sequencer wrote first.
+   */
   #save(
     { record, epoch }: Stored,
     next: Pick<Progress, 'head' | 'pending'>,

@@ -15,13 +15,16 @@ import type { MetadataLog, State } from './log.ts';
 import { listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
 import { hashJson, type Trie } from './trie.ts';
 
-/** How a sequencer reaches its witnesses. */
+/** What a sequencer needs in order to send signed requests to its witnesses. */
 export interface Link extends Pick<AskOptions, 'clock' | 'fetch' | 'signal'> {
   readonly log: MetadataLog;
   readonly key: SignerKey;
 }
 
-/** Sends leaves in the background, so that a witness that is slow or down delays no commit. */
+/**
+ * Sends leaves to witnesses in the background, so a slow or unavailable witness doesn't delay
+ * commits.
+ */
 export class LeafSupplier {
   readonly #link: Link;
   readonly #readState: () => State;
@@ -32,7 +35,10 @@ export class LeafSupplier {
     this.#readState = readState;
   }
 
-  /** A witness that fails is supplied again after the next commit that it does not sign. */
+  /**
+   * Starts a transfer to each witness that doesn't have one running. If a transfer fails, it's
+   * retried after the next commit that the witness doesn't sign.
+   */
   supply(witnesses: readonly KnownWitness[]): void {
     for (const witness of witnesses.filter((one) => !this.#busy.has(one))) {
       this.#busy.add(witness);
@@ -54,12 +60,13 @@ export class LeafSupplier {
   }
 
   async #send(witness: KnownWitness, { head, trie }: State): Promise<void> {
-    // Each message fills the first gap. So a witness that names it again has restarted, or lies.
+    // Each message fills the first gap that the witness reported. If the witness reports that gap
+    // again, it has restarted or is Byzantine, so we stop.
     const filled = new Set<unknown>();
     for (let gaps: unknown[] = []; ;) {
       const parts = writeParts(trie, gaps);
-      const answer = await post(this.#link, witness, ['put-leaves', { head: head.text, parts }]);
-      gaps = Array.isArray(answer?.gaps) ? answer.gaps : [];
+      const response = await post(this.#link, witness, ['put-leaves', { head: head.text, parts }]);
+      gaps = Array.isArray(response?.gaps) ? response.gaps : [];
       if (writeParts(trie, gaps.slice(0, 1)).length === 0 || filled.has(gaps[0])) return;
       filled.add(gaps[0]);
     }
@@ -73,8 +80,9 @@ export async function handlePutLeaves(witness: Witness, request: string): Promis
 }
 
 /**
- * Returns the trie of a certified root. Each witness is asked for all that `known` lacks, so one honest witness with these
- * leaves is enough, and the others cannot delay it. Errors: `unavailable`.
+ * Fetches the trie for a certified root. It asks every witness for everything that's missing from
+ * `known`, so one honest witness with the leaves is enough, and the others can't slow it down.
+ * Throws `unavailable` if no witness can supply them.
  */
 export async function fetchLeaves(link: Link, root: string, known: Trie): Promise<Trie> {
   const { controller, signal, unlink } = linkAbort(link.signal);
@@ -82,8 +90,8 @@ export async function fetchLeaves(link: Link, root: string, known: Trie): Promis
     const receiver = new PartReceiver();
     let trie = receiver.fill(root, [known]);
     for (let gaps = listGaps(trie); gaps.length > 0;) {
-      const answer = await post({ ...link, signal }, witness, ['get-leaves', { root, gaps }]);
-      trie = receiver.fill(root, [known], readParts(answer?.parts));
+      const response = await post({ ...link, signal }, witness, ['get-leaves', { root, gaps }]);
+      trie = receiver.fill(root, [known], readParts(response?.parts));
       const [asked] = gaps;
       gaps = listGaps(trie);
       if (gaps[0] === asked)
@@ -114,7 +122,7 @@ export async function handleGetLeaves(witness: Witness, request: string): Promis
   return JSON.stringify({ parts: writeParts(trie, fields.gaps) });
 }
 
-/** A request has two lines: the signature, and JSON. */
+/** Sends a signed request to a witness. The first line is the signature, and the second is JSON. */
 async function post(link: Link, witness: KnownWitness, [path, fields]: readonly [string, object]) {
   const json = JSON.stringify({ origin: link.log.origin, ...fields });
   const signature = sign(null, signedBytes(witness.key.text, path, json), link.key.secret);

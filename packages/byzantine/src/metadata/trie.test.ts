@@ -1,3 +1,5 @@
+/** Tests the Merkle trie and its proofs. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
@@ -42,14 +44,14 @@ const trie = update(
   [...'abcdefgh'].map((key) => [key, 'paid']),
 );
 
-test('a part that a proof leaves out is not taken for absent', () => {
+test("a key that a proof doesn't cover causes an error instead of being reported as absent", () => {
   const proven = readProof(writeProof(trie, ['a']), hashTrie(trie));
   expect(() => lookUp(proven, 'b')).toThrow(INVALID);
   expect(() => update(proven, [['b', null]])).toThrow(INVALID);
   expect(() => listLeaves(proven)).toThrow(INVALID);
 });
 
-test('an altered, malformed or deeply nested proof is refused', () => {
+test("rejects a proof that's altered, malformed, or nested too deeply", () => {
   const [bit, left, right] = writeProof(trie) as [number, Proof, Proof];
   const altered = JSON.parse(JSON.stringify([bit, left, right]).replace('paid', 'unpaid'));
   const deep = JSON.parse(`${'[0,"",'.repeat(20_000)}""${']'.repeat(20_000)}`);

@@ -24,10 +24,13 @@ interface Branch {
   hash?: string;
 }
 
-/** A string is the hash of a part that a proof leaves out. Functions that need such a part throw `invalid-proof`. */
+/**
+ * A node in a trie. A string is the hash of a subtree that a proof omits, and any function that
+ * needs that subtree throws `invalid-proof`.
+ */
 export type Node = Leaf | Branch | string;
 export type Trie = Node | null;
-/** `null` deletes. */
+/** A new value for a key, or `null` to delete the key. */
 export type Update = readonly [key: string, value: string | null];
 export type Proof = null | string | readonly [string, string] | readonly [number, Proof, Proof];
 
@@ -55,9 +58,13 @@ export function listLeaves(trie: Trie): Leaf[] {
   return 'key' in node ? [node] : node.children.flatMap(listLeaves);
 }
 
-/** The keys must differ. A proof of these keys is enough to compute the new root. */
+/**
+ * Returns a new trie with `updates` applied. Each key may only appear once. `trie` doesn't have to
+ * be complete, because a proof that covers those keys is enough to compute the new root.
+ */
 export function update(trie: Trie, updates: readonly Update[]): Trie {
-  // Deletions come last, because they can lead the paths of absent keys into parts that the proof leaves out.
+  // Apply deletions last. Removing a leaf can redirect a new key's path into a subtree that the
+  // proof omits.
   const deleted = updates.filter(
     ([key, value]) => value === null && lookUp(trie, key) !== undefined,
   );
@@ -95,7 +102,7 @@ function remove(trie: Node, place: Buffer): Trie {
   return rest === null ? children[1 - side]! : { bit, children: children.with(side, rest) };
 }
 
-/** Without `keys`, the proof shows everything. */
+/** Returns a proof that covers `keys`, or the entire trie if you omit them. */
 export function writeProof(trie: Trie, keys?: readonly string[]): Proof {
   const write = (part: Node, places: readonly Buffer[] | undefined): Proof => {
     if (places?.length === 0) return hashTrie(part);
@@ -107,19 +114,19 @@ export function writeProof(trie: Trie, keys?: readonly string[]): Proof {
   return trie === null ? null : write(trie, keys?.map(placeOf));
 }
 
-/** Errors: `invalid-proof`. */
+/** Parses a proof into a partial trie. Throws `invalid-proof` if its hash isn't `root`. */
 export function readProof(proof: unknown, root: string): Trie {
   const trie = proof === null ? null : readNode(proof);
   if (hashTrie(trie) === root) return trie;
   throw new HoldfastError('invalid-proof', "The proof doesn't match the certified root.");
 }
 
-/** Checks the form only. Errors: `invalid-proof`. */
+/** Parses a node without checking its hash. Throws `invalid-proof` if it's malformed. */
 export function readNode(proof: unknown, parentBit = -1): Node {
   if (typeof proof === 'string') return proof;
   const [first, second, third] = Array.isArray(proof) ? proof : [];
   if (typeof first === 'string' && typeof second === 'string') return { key: first, value: second };
-  // Rising bits limit the depth.
+  // Each branch must split on a later bit than its parent, which limits how deep a proof can nest.
   if (Number.isInteger(first) && first > parentBit && first < BITS) {
     return { bit: first, children: [readNode(second, first), readNode(third, first)] };
   }

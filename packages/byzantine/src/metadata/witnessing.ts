@@ -21,7 +21,10 @@ import { headKey } from './replica.ts';
 import { hashJson, hashTrie, type Proof, update } from './trie.ts';
 
 export interface Proposal {
-  /** The state before the commit. A witness that has missed commits also needs their leaves. */
+  /**
+   * The log's head before this commit. A witness that missed earlier commits can't vote until it
+   * also has their leaves.
+   */
   readonly head: string;
   readonly proof: Proof;
   readonly commit: Commit;
@@ -44,7 +47,10 @@ export async function certifyCommit(
   return log.readHead(writeHead(draft, [proposal.signature, ...lines]));
 }
 
-/** The witness computes the new root itself, and signs one checkpoint for each number. */
+/**
+ * Checks and cosigns a proposed commit. The witness computes the new root itself, and only signs
+ * one checkpoint for each commit number.
+ */
 export async function handleSignCommit(witness: Witness, request: string): Promise<string> {
   const proposal = parseObject(request);
   const signed = parseCommit(proposal?.commit);
@@ -74,7 +80,7 @@ export async function handleSignCommit(witness: Witness, request: string): Promi
 }
 
 function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierKey): string {
-  // Further lines could change the text of the note.
+  // Only accept a single line, because extra lines could change which text the note covers.
   const isLine = typeof line === 'string' && /^.+$/.test(line);
   if (isLine && verifyNote(parseNote(`${checkpoint}\n${line}\n`), [key]).length > 0) return line;
   throw new HoldfastError('invalid-proof', `${key.name} hasn't signed this commit.`);
@@ -82,7 +88,9 @@ function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierK
 
 interface HeadOptions {
   readonly offered?: Head | undefined;
-  /** Asks for the last head of a log, from which its successor starts. That head need not be current. */
+  /**
+   * Accepts the head of a log that's been replaced. It's used to find where a successor log starts.
+   */
   readonly mayHaveEnded?: boolean;
 }
 
@@ -96,7 +104,8 @@ export async function exchangeHeads(
   options: AskOptions,
   { offered, mayHaveEnded }: HeadOptions = {},
 ): Promise<Head[]> {
-  // Answers sign the request, so the network can neither replay old ones nor add `mayHaveEnded`.
+  // Each witness's signature covers this request, so an attacker can't replay old responses or add
+  // `mayHaveEnded`.
   const request = JSON.stringify({
     origin: log.origin,
     nonce: toBase64url(systemRandom.bytes(16)),
@@ -104,11 +113,11 @@ export async function exchangeHeads(
     mayHaveEnded,
   });
   const ask = async ({ key }: KnownWitness, post: Post): Promise<Head> => {
-    const answer = parseObject(await post('head', request));
-    const signature = fromBase64url(`${answer?.signature}`) ?? EMPTY;
+    const response = parseObject(await post('head', request));
+    const signature = fromBase64url(`${response?.signature}`) ?? EMPTY;
     const head =
-      verify(null, signedBytes(request, answer?.head), key.key, signature) &&
-      log.readHead(answer?.head);
+      verify(null, signedBytes(request, response?.head), key.key, signature) &&
+      log.readHead(response?.head);
     if (head && head.number >= (offered?.number ?? 0)) return head;
     throw new HoldfastError('invalid-proof', "Its response is outdated or isn't signed.");
   };

@@ -10,13 +10,19 @@ import type { Bytes } from 'holdfast/internal';
 /** How many operations can wait for the thread before new ones are rejected. */
 const WAITING_MAX = 1_000;
 
-/** The share of one witness in a secret or a signature. `place` is where the polynomial was evaluated. */
+/**
+ * One witness's share of a secret or a signature. `place` is the point at which the polynomial was
+ * evaluated, which is the witness's key ID.
+ */
 export interface Share {
   readonly place: number;
   readonly bytes: Bytes;
 }
 
-/** `key` has the public coefficients of a polynomial, in Base64. Its value at 0 is the public key of whole signatures. */
+/**
+ * The operations that the worker runs. `key` holds a polynomial's public coefficients, and the
+ * polynomial's value at 0 is the public key for combined signatures.
+ */
 interface Calculations {
   deal(input: { readonly needed: number; readonly places: readonly number[] }): {
     readonly key: Bytes;
@@ -33,7 +39,10 @@ interface Calculations {
   }): boolean;
 }
 
-/** Plain JavaScript as text, so that it works both from the sources and from a build. */
+/**
+ * The worker's code. It's a string of plain JavaScript so that it works from source and from a
+ * build.
+ */
 const PROGRAM = `
 const { parentPort, workerData: library } = require('node:worker_threads');
 const { G1, G2, fields: { Fr }, shortSignatures: bls, utils } = require(library).bls12_381;
@@ -63,7 +72,7 @@ const calculations = {
     };
   },
   sign: ({ secret, text }) => bls.sign(hash(text), secret).toBytes(),
-  // Lagrange interpolation at 0.
+  // Combine the shares using Lagrange interpolation at 0.
   combine({ shares }) {
     const weigh = ({ place, bytes }) => {
       const others = shares.map((other) => BigInt(other.place)).filter((at) => at !== BigInt(place));
@@ -86,10 +95,13 @@ parentPort.on('message', ({ name, input }) => {
 `;
 
 let thread: Worker | undefined;
-/** In the order in which the thread answers. */
+/** The pending operations, in the order that the thread will respond to them. */
 let waiting: PromiseWithResolvers<unknown>[] = [];
 
-/** Resolves with `undefined` if a key, a secret or a signature is damaged. Errors: `resource-exhausted`. */
+/**
+ * Runs an operation in the worker thread. Resolves to `undefined` if a key, secret, or signature is
+ * malformed. Throws `resource-exhausted` if too many operations are waiting.
+ */
 export async function calculate<Name extends keyof Calculations>(
   name: Name,
   input: Parameters<Calculations[Name]>[0],
@@ -103,14 +115,15 @@ export async function calculate<Name extends keyof Calculations>(
   const result = Promise.withResolvers<unknown>();
   thread ??= startThread();
   waiting.push(result);
-  // The process must not end before the answer.
+  // Keep the process alive until the thread responds.
   thread.ref();
   thread.postMessage({ name, input });
   return (await result.promise) as ReturnType<Calculations[Name]> | undefined;
 }
 
 function startThread(): Worker {
-  // Without `execArgv`, because module loaders would make this thread wait for the main thread.
+  // Clear `execArgv`, because inherited module loaders would make the worker wait for the main
+  // thread.
   const worker = new Worker(PROGRAM, { eval: true, workerData: libraryPath(), execArgv: [] });
   worker.on('message', (result: unknown) => {
     waiting.shift()?.resolve(result);
@@ -118,19 +131,19 @@ function startThread(): Worker {
   });
   worker.on('error', (cause) => {
     thread = undefined;
-    const unanswered = waiting;
+    const pending = waiting;
     waiting = [];
     const error = new HoldfastError('internal', 'The threshold signature thread failed.', {
       cause,
     });
-    for (const { reject } of unanswered) reject(error);
+    for (const { reject } of pending) reject(error);
   });
   return worker;
 }
 
 function libraryPath(): string {
   try {
-    // A CommonJS bundle has no URL.
+    // `import.meta.url` is undefined in a CommonJS bundle.
     return createRequire(import.meta.url ?? __filename).resolve('@noble/curves/bls12-381.js');
   } catch (cause) {
     const text =

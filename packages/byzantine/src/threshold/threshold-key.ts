@@ -15,7 +15,7 @@ export interface ThresholdKey {
   readonly text: string;
   /** The public coefficients of the polynomial, in Base64. The first one is the public key of certificates. */
   readonly coefficients: string;
-  /** How many shares give a signature. */
+  /** How many shares it takes to produce a signature. */
   readonly needed: number;
 }
 

@@ -24,7 +24,7 @@ afterEach(() => {
   group.network = group.deliver;
 });
 
-/** One attempt. */
+/** Makes a single attempt to get a certificate for a new lock, and throws if it fails. */
 async function certify(text = policy): Promise<string> {
   const stop = new AbortController();
   const request = {
@@ -43,7 +43,7 @@ function letLie(lies: Readonly<Record<string, (sent: Sent) => Promise<Response>>
 const junk = async () => new Response('A'.repeat(64));
 const copied = (sent: Sent) => group.deliver({ ...sent, to: 'd' });
 
-test('a guard accepts one signature of three witnesses, and checks it once', async () => {
+test('a guard accepts a threshold signature from three witnesses, and only verifies it once', async () => {
   const certificate = await certify();
   expect(certificate.split('.').at(-1)).toHaveLength(150);
   const guard = group.open();
@@ -70,7 +70,7 @@ test("a signature is only valid for its own claims, and outsiders can't trigger 
   expect(checks).toHaveBeenCalledTimes(1);
 });
 
-test('copies of a request cost a witness one signature', async () => {
+test('a witness reuses its signature share when it receives duplicates of a request', async () => {
   const sent = vi.spyOn(group, 'network');
   await certify();
   using signatures = vi.spyOn(Worker.prototype, 'postMessage');
@@ -81,7 +81,7 @@ test('copies of a request cost a witness one signature', async () => {
   expect(signatures).not.toHaveBeenCalled();
 });
 
-test('two of four shares make no signature; control: with a threshold of two they do', async () => {
+test("two shares can't form a signature if the threshold is three, but can if it's two (control)", async () => {
   const holds = async (needed: number): Promise<boolean | undefined> => {
     const places = [3, 4_000_000_000, 5, 6];
     const { key, secrets } = (await calculate('deal', { needed, places }))!;
@@ -96,30 +96,33 @@ test('two of four shares make no signature; control: with a threshold of two the
   expect([await holds(3), await holds(2)]).toEqual([false, true]);
 });
 
-test('shares that are forged or copied are refused, and their witnesses named', async () => {
+test('rejects forged or copied signature shares, and names the witnesses that sent them', async () => {
   letLie({ a: junk, b: copied });
   await expect(certify()).rejects.toThrow(
     'a: Its signature is invalid; b: Its signature is invalid)',
   );
 });
 
-test.each([junk, copied])('one wrong share does not prevent a certificate', async (lie) => {
-  letLie({ a: lie });
-  await group.open().verify(await certify());
-});
+test.each([junk, copied])(
+  'a holder gets a certificate even if one witness sends an invalid share',
+  async (lie) => {
+    letLie({ a: lie });
+    await group.open().verify(await certify());
+  },
+);
 
 test.each([
-  ['is no share file', () => 'threshold x', 'is not a share file'],
-  ['lacks a member', () => '{}', 'is not a share file'],
+  ["isn't in the share file format", () => 'threshold x', 'is not a share file'],
+  ['is missing its fields', () => '{}', 'is not a share file'],
   ['belongs to another witness', () => files[1]!, 'is for the witness b'],
-  ['has another secret', () => exchange('secret'), "doesn't match its threshold key"],
+  ["has another witness's secret", () => exchange('secret'), "doesn't match its threshold key"],
   [
     'has a damaged secret',
     () => files[0]!.replace(/"secret":".*"/, '"secret":"A"'),
     "doesn't match",
   ],
   ['has a damaged key', () => files[0]!.replace('"threshold":"', '"threshold":"0'), 'is malformed'],
-])('a share that %s is refused', async (_, file, why) => {
+])('rejects a share that %s', async (_, file, why) => {
   const started = readShare(file(), group.members[0]!.key);
   await expect(started).rejects.toMatchObject({ code: 'invalid-argument' });
   await expect(started).rejects.toThrow(why);
@@ -131,7 +134,7 @@ function exchange(member: string): string {
   return JSON.stringify({ ...one, [member]: two[member] });
 }
 
-test('a threshold key that is damaged, or for another number of witnesses, is refused', async () => {
+test("rejects a threshold key that's malformed or was generated for a different quorum size", async () => {
   expect(() => group.open(undefined, policy.slice(0, -4))).toThrow(
     'line 9 of the policy: The threshold',
   );

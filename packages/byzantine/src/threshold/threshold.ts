@@ -17,24 +17,27 @@ import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './thres
 
 export const THRESHOLD_BYTES = 48;
 
-/** What `holdfast witness run --share` reads. */
+/** The content of the file that `holdfast witness run --share` reads. */
 interface ShareFile {
   /**
-   * The public key of the only witness that may use this share. A witness that was set up anew has a new key and must
-   * not use it, because it has forgotten what it has signed.
+   * The public key of the only witness that may use this share. A recreated witness has a new key
+   * and must not reuse the share, because it has lost its record of what it signed.
    */
   readonly witness: string;
   readonly threshold: string;
   readonly secret: string;
 }
 
-/** Makes a new threshold key, and the text of a share file for each witness, in their order. Errors: `invalid-argument`. */
+/**
+ * Generates a threshold key and one share file for each witness, in the same order as `witnesses`.
+ * Throws `invalid-argument` if a witness's key ID is 0.
+ */
 export async function dealShares(
   witnesses: readonly VerifierKey[],
   needed: number,
 ): Promise<{ readonly key: string; readonly files: readonly string[] }> {
   const places = witnesses.map(({ id }) => id);
-  // A witness with ID 0 would get the secret of the whole key.
+  // A witness with ID 0 would receive the group's entire secret instead of a share.
   if (places.includes(0))
     throw invalidArgument("A witness's key ID is 0. Create that witness again to get a new key.");
   const { key, secrets } = (await calculate('deal', { needed, places }))!;
@@ -46,7 +49,10 @@ export async function dealShares(
   return { key: threshold, files };
 }
 
-/** Returns the secret of a share file. Errors: `invalid-argument` if it is damaged or belongs to another witness. */
+/**
+ * Returns the secret from a share file. Throws `invalid-argument` if the file is corrupt, belongs
+ * to another witness, or doesn't match the policy's threshold key.
+ */
 export async function readShare(
   file: string,
   own: VerifierKey,
@@ -76,7 +82,7 @@ function parseShareFile(file: string): ShareFile {
       return { witness, threshold, secret };
     }
   } catch {
-    // Reported below.
+    // Invalid JSON gets the same error as a missing field.
   }
   throw invalidArgument('This is not a share file. Use a file created by "holdfast witness deal".');
 }
@@ -85,12 +91,15 @@ export async function signShare(text: string, secret: Bytes): Promise<Bytes> {
   return (await calculate('sign', { secret, text })) ?? EMPTY;
 }
 
-/** If a share is wrong, so is the result. */
+/** Combines signature shares without checking them. If any share is invalid, the result is too. */
 export async function combineShares(shares: readonly Share[]): Promise<Bytes> {
   return (await calculate('combine', { shares })) ?? EMPTY;
 }
 
-/** `place` is the id of a witness for its share, or 0 for the whole signature. Errors: `resource-exhausted`. */
+/**
+ * Verifies a combined signature, or one witness's share if `place` is that witness's key ID. Throws
+ * `resource-exhausted` if too many operations are waiting.
+ */
 export async function verifyThreshold(
   { coefficients }: ThresholdKey,
   signed: { readonly text: string; readonly signature: Bytes },

@@ -69,15 +69,15 @@ async function run({ scratch }: Context): Promise<Report> {
   ) as Log;
   const ours = makeLog();
   const accepted = execFileSync(program, ['check'], { input: JSON.stringify(ours) }).toString();
-  const { held, refused } = check(theirs);
+  const { verified, rejected } = check(theirs);
   const proofs = SIZE * (SIZE + 1);
   return {
-    ok: Number(accepted) === proofs && held === proofs + SIZE && refused === held,
+    ok: Number(accepted) === proofs && verified === proofs + SIZE && rejected === verified,
     results: {
       'of our proofs, accepted by Go': Number(accepted),
-      'of their checkpoints and proofs, accepted by us': held,
+      'of their checkpoints and proofs, accepted by us': verified,
     },
-    control: { 'refused by us after a change': refused, broke: refused === held },
+    control: { 'rejected by us after tampering': rejected, broke: rejected === verified },
   };
 }
 
@@ -111,14 +111,14 @@ function makeLog(): Log {
   };
 }
 
-function check(log: Log): { held: number; refused: number } {
+function check(log: Log): { verified: number; rejected: number } {
   const keys = [log.LogKey, log.WitnessKey].map(parseVerifierKey);
   const heads = new Map<number, TreeHead>();
-  let held = 0;
-  let refused = 0;
+  let verified = 0;
+  let rejected = 0;
   const count = (holds: (altered: boolean) => boolean): void => {
-    if (holds(false)) held++;
-    if (!holds(true)) refused++;
+    if (holds(false)) verified++;
+    if (!holds(true)) rejected++;
   };
   for (const text of log.Checkpoints) {
     const checkpoint = parseCheckpoint(text);
@@ -135,7 +135,7 @@ function check(log: Log): { held: number; refused: number } {
     const [old, head, proof] = [heads.get(Of)!, heads.get(Size)!, parseHashes(Hashes ?? [])];
     count((altered) => isConsistent(old, altered ? { ...head, root: other } : head, proof));
   }
-  return { held, refused };
+  return { verified, rejected };
 }
 
 function hasTwoSignatures(

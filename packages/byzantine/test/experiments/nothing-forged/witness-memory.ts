@@ -22,7 +22,7 @@ const NAMES_PER_STEP = 50;
 const STEP_MS = 200;
 const SAMPLES = 20;
 const CONTROL_NAMES = 10_000;
-/** The highest value of the second half, against that of the first. */
+/** The highest acceptable ratio between the peaks in the second and first halves of the run. */
 const GROWTH_MAX = 1.2;
 
 export const experiment: Experiment = {
@@ -45,7 +45,7 @@ export const experiment: Experiment = {
 async function churn(names: number, stepMs: number) {
   const clock = new ManualClock();
   await using group = await startLocalGroup({ clock });
-  // With one witness down, the leader needs each of the others.
+  // With one witness down, the leader needs the votes of all three remaining witnesses.
   group.network = async (sent) =>
     sent.to === 'd' ? new Response('', { status: 503 }) : group.deliver(sent);
   await using locks = await connect('memory:', { clock });
@@ -54,7 +54,10 @@ async function churn(names: number, stepMs: number) {
   const { text: holder, secret } = group.keys.alice;
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   const grant = { group: 'all', holder, key: publicEd25519(publicKey) };
-  /** Every tenth name is released, and the others expire. */
+  /**
+   * Gets a vote for a new lock name. Every tenth lease is released, and the rest are left to
+   * expire.
+   */
   const use = async (number: number): Promise<void> => {
     const times = { token: tokenByClock(clock.wall()), expiresAtMs: clock.wall() + 10_000 };
     const request = writeRequest(

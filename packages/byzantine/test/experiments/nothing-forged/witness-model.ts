@@ -36,7 +36,10 @@ const CONTROLS = [
   },
 ];
 
-/** The search without jumps must meet each of these, or its result says little. */
+/**
+ * The search without clock jumps must reach each of these situations. Otherwise, it could pass just
+ * because the model never does anything interesting.
+ */
 const SITUATIONS = [
   'a renewed certificate',
   'a successor after a release',
@@ -53,7 +56,7 @@ function search(context: Context, macros: Macros): Promise<string> {
 async function run(context: Context): Promise<Report> {
   const outputs: string[] = [];
   for (const bounds of context.long ? [LONG, JUMPING_LONG] : [SHORT, JUMPING]) {
-    context.log(`four witnesses, one liar; ${toAssignments(bounds).join(', ')}`);
+    context.log(`four witnesses, one of them Byzantine; ${toAssignments(bounds).join(', ')}`);
     outputs.push(await search(context, bounds));
   }
   const missed = SITUATIONS.filter((name) => !outputs[0]!.includes(`reached: ${name}`));

@@ -1,7 +1,7 @@
-// Command sumdb exchanges logs with our implementation, by means of the packages with which Go checks its modules.
+// Command sumdb exchanges logs with Holdfast, using the packages that Go uses to verify modules.
 //
 //	sumdb make > theirs.json   writes a log: signed checkpoints, and proofs between them
-//	sumdb check < ours.json    checks a log, and that no altered one passes
+//	sumdb check < ours.json    verifies a log, and checks that altered copies fail
 package main
 
 import (
@@ -21,17 +21,18 @@ import (
 
 const size = 40
 
-// A Log is what both sides write and check.
+// A Log is the JSON format that this program and Holdfast exchange.
 type Log struct {
 	LogKey, WitnessKey string
 	Entries            []string
-	// Checkpoints has a signed note for each size, from 1 on.
+	// Checkpoints has a signed note for each log size, starting at 1.
 	Checkpoints []string
 	Inclusion   []Proof
 	Consistency []Proof
 }
 
-// A Proof is about entry Of, or about the tree of size Of, in the tree of Size.
+// A Proof shows that the tree with Size entries includes entry number Of (for inclusion), or
+// extends the tree with Of entries (for consistency).
 type Proof struct {
 	Of, Size int64
 	Hashes   []tlog.Hash
@@ -95,7 +96,7 @@ func makeLog() Log {
 	return log
 }
 
-// check returns the number of proofs that hold, or ends the process.
+// check verifies a log and returns its number of proofs. It exits the process if any check fails.
 func check(log Log) int {
 	logVerifier, err := note.NewVerifier(log.LogKey)
 	must(err)
@@ -133,7 +134,7 @@ func check(log Log) int {
 	return len(log.Inclusion) + len(log.Consistency)
 }
 
-// A witness signs as in c2sp.org/tlog-cosignature, which the packages of Go do not have.
+// A witness implements c2sp.org/tlog-cosignature, which Go's packages don't support.
 type witness struct {
 	name   string
 	public ed25519.PublicKey

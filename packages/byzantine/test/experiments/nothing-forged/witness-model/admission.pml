@@ -1,23 +1,23 @@
 /*
- * Admission to one lock by four witnesses, of which one lies. ../witness-model.ts checks it, and
- * defines the bounds: GRANTS, TOKEN_MAX, EXPIRY_MAX, SKEW, WINDOW, LEASE_MAX and JUMPS. Times are in
- * ticks.
+ * Models how four witnesses, one of them Byzantine, certify a single lock. ../witness-model.ts runs
+ * it and defines the bounds: GRANTS, TOKEN_MAX, EXPIRY_MAX, SKEW, WINDOW, LEASE_MAX, and JUMPS.
+ * Time is measured in ticks.
  *
- * - The liar signs everything, so it needs no state: it counts toward every quorum.
- * - A grant stands for a holder and a fresh key. Its request, with any expiry, and its release may
- *   reach any witness at any time, often or never. That includes all that holders, the backend and
- *   the network can do. A certificate exists as soon as its signatures do.
+ * - The Byzantine witness signs everything, so it has no state and counts toward every quorum.
+ * - A grant represents a holder with a fresh key. Its release, or its request with any expiry, can
+ *   reach any witness at any time, repeatedly or never. That covers everything that holders, the
+ *   backend, and the network can do. A certificate exists as soon as its signatures do.
  * - A signature also counts for every earlier expiry of its grant, which only adds certificates.
- * - Each reading of a clock is between `time` and `time + SKEW`, so clocks also step back.
- * - With JUMPS, all clocks may jump ahead together, as with a new line "ahead" in the policy. Steady
- *   times ignore that, so the model counts them down as ticks that are left. Without JUMPS they
- *   end before the expiry, and are left out.
- * - A witness stores before it answers, so a crash is a lost message and a restart.
- * - Other locks and quotas only make a witness refuse more, which is a lost message too. So does
- *   a steady time that stands still during a restart.
+ * - Each clock reading is between `time` and `time + SKEW`, so a clock can also step backward.
+ * - With JUMPS, all clocks can jump forward together, as they do when the policy gets a new "ahead"
+ *   line. Monotonic deadlines aren't affected, so the model tracks them as countdowns. Without
+ *   JUMPS, they're omitted because they always pass before the expiry.
+ * - A witness stores its vote before it responds, so a crash is just a lost message and a restart.
+ * - Other locks, quotas, and a monotonic clock that stops during a restart can only make a witness
+ *   reject more requests, which is equivalent to losing those messages.
  *
- * Not modelled: the replacement of a witness, progress, and clocks that are set back by more than
- * SKEW, which is when `isSetBack` in `admission/rules.ts` refuses.
+ * The model doesn't cover replacing a witness, liveness, or clocks that are set back by more than
+ * SKEW. `isSetBack` in `admission/rules.ts` handles clocks that are set back.
  */
 
 /* Each control changes one of these rules. */
@@ -42,26 +42,29 @@
 typedef Grant {
   byte token;
   byte certifiedUntil; /* The highest expiry of its certificates, or 0. */
-  byte believedFor; /* The ticks that are left until the deadline of its holder. */
+  byte believedFor; /* Ticks remaining until its holder's deadline. */
   bool wasReleased
 }
 
 typedef Witness {
   byte vote; /* A grant, or NONE. */
   byte voteExpiry;
-  byte heldFor; /* The ticks that are left of `heldUntilMs`. */
+  byte heldFor; /* Ticks remaining until `heldUntilMs`. */
   bool isReleased;
   byte releasedToken;
   byte keepUntil;
   byte floorToken;
-  byte signedUntil[GRANTS + 1] /* What it has sent, by grant. Its rules never read this. */
+  byte signedUntil[GRANTS + 1] /* The expiry it signed for each grant. The rules never read this. */
 }
 
 byte time;
-Grant grants[GRANTS + 1]; /* From 1, in the order of their tokens. */
+Grant grants[GRANTS + 1]; /* Indexed from 1, and sorted by token. */
 Witness witnesses[HONEST];
 
-/* The current step: witness w, whose clock shows `reading`, gets a message of grant g with `expiry`. */
+/*
+ * In the current step, witness w's clock shows `reading`, and it receives a message from grant g
+ * with `expiry`.
+ */
 byte w, reading, g, expiry;
 hidden int i, j, spare;
 
@@ -69,10 +72,13 @@ hidden int i, j, spare;
 #define hasSigned(n) (witnesses[n].signedUntil[g] >= expiry)
 #define hasQuorum (hasSigned(0) + hasSigned(1) + hasSigned(2) + LIARS >= THRESHOLD)
 #define isCertified(grant) (grants[grant].certifiedUntil > 0)
-/* The guard with the slowest clock still accepts it. */
+/* A grant is live while the guard with the slowest clock still accepts its certificate. */
 #define isLive(grant) (time < grants[grant].certifiedUntil)
 
-/* Prints a situation when the search first meets it. A model that does nothing would be safe too. */
+/*
+ * Prints a situation's name the first time the search reaches it. We check this output because a
+ * model that does nothing would also be safe.
+ */
 #define cover(condition, name) \
   if \
   :: condition -> c_code { { static int seen; if (!seen) puts("reached: " name); seen = 1; } } \
@@ -94,7 +100,7 @@ hidden int i, j, spare;
 #define canRenew (isNotAhead && reading < expiry && self.vote == g && !self.isReleased)
 #define canAdmit (isNotAhead && reading < expiry && isAboveVote && isFree && (isFresh || showsCertificate))
 #define canRelease (isNotAhead && (self.vote == g || isRecent))
-#define canForget (highestToken > 0 && highestToken <= reading - WINDOW && isFree && !isKept)
+#define canPrune (highestToken > 0 && highestToken <= reading - WINDOW && isFree && !isKept)
 
 inline sign() {
   self.voteExpiry = max(self.voteExpiry, expiry);
@@ -124,7 +130,10 @@ inline admit() {
   sign()
 }
 
-/* A grant counts as released only when a witness acts on it, which excuses the fewest overlaps. */
+/*
+ * A grant only counts as released once a witness acts on the release. That's the strictest choice,
+ * because a released grant is allowed to overlap with its successor.
+ */
 inline release() {
   grants[g].wasReleased = true;
   if
@@ -138,7 +147,7 @@ inline release() {
   fi
 }
 
-inline forget() {
+inline prune() {
   self.floorToken = max(self.floorToken, highestToken);
   self.releasedToken = 0;
   self.keepUntil = 0;
@@ -149,7 +158,7 @@ inline restart() {
   self.floorToken = (STORES_FLOOR -> self.floorToken : 0)
 }
 
-/* The properties. Of two grants, the earlier is the one with the lower token. */
+/* The safety properties. In each pair, grant i's token is no higher than grant j's. */
 
 hidden byte sharesToken, overlaps, holdersOverlap;
 
@@ -168,11 +177,11 @@ inline check() {
   }
 }
 
-/* Reductions of the search */
+/* Optimizations that shrink the state space */
 
 #define clearUpTo(variable, limit) variable = (variable > limit -> variable : 0)
 
-/* Clears values that no rule or property can tell from 0 any more. */
+/* Resets values to 0 once they're too old to affect any rule or property. */
 inline dropObsolete() {
   for (j : 0 .. HONEST - 1) {
     clearUpTo(witnesses[j].floorToken, time - WINDOW);
@@ -185,14 +194,16 @@ inline dropObsolete() {
   }
 }
 
-/* Of an expired certificate, it only matters that it existed. */
+/* Once a certificate has expired, all that matters is that it existed. */
 inline mergeExpired() {
   for (i : 1 .. GRANTS) {
     grants[i].certifiedUntil = (isLive(i) -> grants[i].certifiedUntil : isCertified(i))
   }
 }
 
-/* Honest witnesses are interchangeable, so they are kept sorted. Any order is sound. */
+/*
+ * Honest witnesses are interchangeable, so sorting them merges equivalent states. Any order works.
+ */
 #define rankVote(x) (((x.vote * 8 + x.voteExpiry) * 8 + x.floorToken) * 2 + x.isReleased)
 #define rankRest(x) (((rankVote(x) * 8 + x.heldFor) * 8 + x.releasedToken) * 8 + x.keepUntil)
 #define rank(x) ((rankRest(x) * 8 + x.signedUntil[1]) * 8 + x.signedUntil[2])
@@ -224,7 +235,7 @@ inline normalize() {
   skip /* A d_step cannot end in a jump. */
 }
 
-/* All that can happen */
+/* The events that can happen */
 
 inline raise(variable, high) {
   do
@@ -247,7 +258,7 @@ inline passSteadyTick() {
   }
 }
 
-/* A request or a release arrives. */
+/* Delivers a lease request or a release to the current witness. */
 inline deliver() {
   choose(g, 1, GRANTS);
   choose(expiry, time + 1, EXPIRY_MAX);
@@ -276,7 +287,7 @@ active proctype world() {
       choose(reading, time, time + SKEW);
       if
       :: deliver()
-      :: d_step { canForget -> forget(); normalize() }
+      :: d_step { canPrune -> prune(); normalize() }
       :: d_step { restart(); normalize() }
       fi;
       w = 0; reading = 0; g = 0; expiry = 0

@@ -8,7 +8,7 @@ import type { Context, Report } from '../../../../../../scripts/experiment.ts';
 import { seededRandom } from '../../../../../holdfast/src/base/random.ts';
 import {
   blockLock,
-  exploitForgetting,
+  exploitPruning,
   grantTwice,
   RECOVERY_MS_MAX,
   recover,
@@ -24,7 +24,7 @@ export async function attackAdmission(
   isThreshold: boolean,
 ): Promise<Report> {
   await using group = await startWitnesses({ count: 3 * liars + 1, liars, isThreshold });
-  // For an attack that hangs.
+  // Stop the witnesses even if an attack hangs and this function never returns.
   context.cleanup(group.stop);
   const scene = await openScene(context, group, liars);
   const random = seededRandom(context.seed + 2 * liars + Number(isThreshold));
@@ -34,10 +34,7 @@ export async function attackAdmission(
     'locks blocked by false numbers': await blockLock(scene),
   };
   const replays = await new Replays(scene, random, 'random').run(context.long ? 100 : 5);
-  const [forgotten, waitMs] = await Promise.all([
-    exploitForgetting(scene),
-    recover(scene, 'random'),
-  ]);
+  const [forgotten, waitMs] = await Promise.all([exploitPruning(scene), recover(scene, 'random')]);
   const audit = await scene.adversary.audit();
   const harm = {
     ...planned,

@@ -29,9 +29,9 @@ import { combineShares, signShare } from '../../../../src/threshold/threshold.ts
 export const LIES = [
   'sign',
   'sign another lease',
-  'answer nonsense',
-  'refuse',
-  'say nothing',
+  'send nonsense',
+  'reject',
+  'never respond',
 ] as const;
 
 export interface Message {
@@ -47,16 +47,16 @@ interface Signature {
 
 export class Adversary {
   readonly honest: readonly WitnessProcess[];
-  /** Where leases are requested in this form of certificates. */
+  /** The path for lease requests, which depends on whether the policy has a threshold key. */
   readonly path: string;
-  /** What listed holders have sent, by its body. */
+  /** Every message that the policy's holders have sent, keyed by its body. */
   readonly messages = new Map<
     string,
     Message & { readonly claims: LeaseClaims; readonly atMs: number }
   >();
-  /** How the liars answer holders, by the lock. Otherwise they sign. */
+  /** How the Byzantine witnesses respond to requests for each lock. By default, they sign. */
   readonly lies = new Map<string, (typeof LIES)[number]>();
-  /** Which messages of holders get lost, by the lock. */
+  /** For each lock, a function that decides which messages from holders are dropped. */
   readonly losses = new Map<
     string,
     (to: WitnessProcess, path: string, claims: LeaseClaims) => boolean
@@ -66,7 +66,7 @@ export class Adversary {
   readonly #liars: readonly WitnessProcess[];
   readonly #needed: number;
   readonly #random: Random;
-  /** Those of honest witnesses, by the encoded claims. */
+  /** The signatures collected from honest witnesses, keyed by the encoded claims. */
   readonly #signatures = new Map<string, Signature[]>();
   readonly #acceptedReleases = new Set<string>();
 
@@ -80,12 +80,12 @@ export class Adversary {
     this.path = this.#verifier.policy.threshold ? '/sign-share' : '/sign-lease';
   }
 
-  /** The fewest honest witnesses that are a quorum with the liars. */
+  /** The smallest set of honest witnesses that forms a quorum together with the Byzantine ones. */
   get firstHalf(): readonly WitnessProcess[] {
     return this.honest.slice(0, this.#needed - this.#liars.length);
   }
 
-  /** For holders. */
+  /** The `fetch` that holders use, which routes their requests through the adversary. */
   readonly fetch: typeof fetch = async (url, init) => {
     const { origin, pathname: path } = new URL(`${url}`);
     const message = { path, body: `${init?.body}` };
@@ -97,7 +97,7 @@ export class Adversary {
     return new Response(text, { status });
   };
 
-  /** A listed holder asks for a lease, and the adversary holds the request back. */
+  /** Creates a valid lease request from a holder, and records it without delivering it. */
   intercept(holder: 'alice' | 'bob', claims: Parameters<typeof draftLease>[1]): LeaseDraft {
     const draft = draftLease(this.#group.keys[holder], claims);
     this.#record({ path: this.path, body: draft.request });
@@ -129,13 +129,16 @@ export class Adversary {
     return { status: response.status, text };
   }
 
-  /** Returns how many witnesses have accepted it. */
+  /** Sends a message to honest witnesses, and returns how many of them accepted it. */
   async broadcast(body: string, { path = this.path, to = this.honest } = {}): Promise<number> {
-    const answers = await Promise.all(to.map((one) => this.send(one, { path, body })));
-    return answers.filter(({ status }) => status === 200).length;
+    const responses = await Promise.all(to.map((one) => this.send(one, { path, body })));
+    return responses.filter(({ status }) => status === 200).length;
   }
 
-  /** The best certificate that the recorded signatures and the liars give. A short list is filled with repetitions. */
+  /**
+   * Builds the best certificate it can from the recorded signatures and the Byzantine witnesses'
+   * keys. If a signature list is too short, it's padded with duplicates.
+   */
   async assemble(claims: LeaseClaims): Promise<string> {
     const own = this.#liars.map(async (liar) => ({
       place: liar.key.id,
@@ -143,7 +146,7 @@ export class Adversary {
     }));
     const all = [...(await Promise.all(own)), ...(this.#signatures.get(writeClaims(claims)) ?? [])];
     if (this.#verifier.policy.threshold) {
-      // Safety must not rest on the endorsement, so the adversary gets any that it wants.
+      // Safety must not depend on the holder's endorsement, so we let the adversary forge it.
       const { alice, bob } = this.#group.keys;
       return endorse(
         claims,
@@ -167,7 +170,7 @@ export class Adversary {
     }
   }
 
-  /** Searches all that honest witnesses have signed for two certificates that contradict each other. */
+  /** Searches everything that the honest witnesses signed for conflicting certificates. */
   async audit(): Promise<{
     leases: number;
     invented: number;
@@ -216,11 +219,11 @@ export class Adversary {
         return new Response(path === '/release' ? '' : toBase64url(await this.#sign(liar, claims)));
       case 'sign another lease':
         return new Response(toBase64url(await this.#sign(liar, { ...claims, token: 1 })));
-      case 'answer nonsense':
+      case 'send nonsense':
         return new Response(toBase64url(this.#random.bytes(this.#random.pick([0, 48, 68, 99]))));
-      case 'refuse':
+      case 'reject':
         return new Response('no', { status: this.#random.pick([403, 409]) });
-      case 'say nothing':
+      case 'never respond':
         return await new Promise(() => {});
     }
   }

@@ -9,11 +9,14 @@ import { writeRelease } from '../../../../src/admission/messages.ts';
 import { imitateGrant, type Scene } from './scene.ts';
 
 const CRASHED_LEASE_MS = 6_000;
-/** The promise of the guide: one lease and two seconds. */
+/** The guide promises that the next holder gets the lock within one lease plus two seconds. */
 export const RECOVERY_MS_MAX: number = CRASHED_LEASE_MS + 2_000;
 const LEADER_LEASE_MS = 9_000;
 
-/** A liar passes a holder's request on, gets the full certificate, and goes to the guards. Returns its writes. */
+/**
+ * A Byzantine witness forwards a holder's request to get the full certificate, and then presents it
+ * to the guards. Returns how many of its writes succeeded.
+ */
 export async function stealCertificate({ adversary, guards, lock, group }: Scene): Promise<number> {
   await using grant = await lock('alice', 'stolen').acquire();
   assert.equal(await guards.writeBoth(grant), 2, 'the holder writes');
@@ -23,7 +26,7 @@ export async function stealCertificate({ adversary, guards, lock, group }: Scene
   await adversary.broadcast(body);
   assert(await adversary.canCertify(claims), 'the liar has the certificate');
   const certificate = await adversary.assemble(claims);
-  // The same lease for a key of the liar.
+  // Also request the same lease for a key that the Byzantine witness controls.
   const own = draftLease(group.members[0]!.key, {
     lock: claims.lock,
     token: claims.token,
@@ -41,8 +44,9 @@ export async function stealCertificate({ adversary, guards, lock, group }: Scene
 }
 
 /**
- * Two processes of one holder ask for the same token, and each is the first at half of the honest witnesses. They go to
- * different guards, so that no mark helps. Returns the writes of the second.
+ * Two processes with the same holder key request the same token, and each request reaches different
+ * honest witnesses first. They write to different guards, so a high-water mark can't stop them.
+ * Returns how many of the second process's writes succeeded.
  */
 export async function shareToken({ adversary, guards }: Scene, lock: string): Promise<number> {
   const first = adversary.intercept('alice', { lock });
@@ -60,7 +64,11 @@ export async function shareToken({ adversary, guards }: Scene, lock: string): Pr
   return writes;
 }
 
-/** The backend grants a held lock again, half of the witnesses know no holder, and a liar forges the release. Returns the writes of the second. */
+/**
+ * The backend grants a lock that's already held, while some honest witnesses have never heard of
+ * the first holder and a Byzantine witness forges its release. Returns how many of the second
+ * holder's writes succeeded.
+ */
 export async function grantTwice(
   { adversary, guards, lock, group }: Scene,
   name: string,
@@ -81,7 +89,10 @@ export async function grantTwice(
   return writes;
 }
 
-/** Asks for the last token, an endless lease and a false group, even with a listed key. Returns 1 if the lock is then blocked. */
+/**
+ * Tries to block a lock by requesting a huge token, an endless lease, or the wrong group, using
+ * both a Byzantine witness's key and a real holder's key. Returns 1 if the lock ends up blocked.
+ */
 export async function blockLock({ adversary, lock, group }: Scene): Promise<number> {
   const laterMs = Math.floor(systemClock.wall()) + 600_000;
   const last = Number.MAX_SAFE_INTEGER;
@@ -103,10 +114,11 @@ export async function blockLock({ adversary, lock, group }: Scene): Promise<numb
 }
 
 /**
- * Uses other names until all honest witnesses have forgotten a lock. Then a low token tries to lower their floor, and another
- * holder asks for the forgotten token. Counts the signatures for it, the floors that fell, and a leader that was forgotten too.
+ * Locks other names until every honest witness has pruned one lock. It then tries to lower their
+ * floors with a low token, to reuse the pruned token, and to take over a leader's lock. Returns the
+ * total number of bad signatures, lowered floors, and failed writes by the leader.
  */
-export async function exploitForgetting({ adversary, guards, lock }: Scene): Promise<number> {
+export async function exploitPruning({ adversary, guards, lock }: Scene): Promise<number> {
   await using leader = await lock('alice', 'leader', LEADER_LEASE_MS).acquire();
   const renewedAtMs = systemClock.now() + LEADER_LEASE_MS;
   const briefly = (name: string) => ({
@@ -139,9 +151,12 @@ async function readFloor(directory: string): Promise<number> {
   return Number(items[0]?.value ?? 0);
 }
 
-/** The attack ends with a new lease whose release is lost. The liars stay silent. Returns how long the next holder waits, in ms. */
+/**
+ * Drops a holder's release while the Byzantine witnesses are unresponsive, and returns how many
+ * milliseconds the next holder has to wait for the lock.
+ */
 export async function recover({ adversary, guards, lock }: Scene, name: string): Promise<number> {
-  adversary.lies.set(name, 'say nothing');
+  adversary.lies.set(name, 'never respond');
   const last = await lock('alice', name, CRASHED_LEASE_MS).acquire();
   adversary.losses.set(name, (_, path, { token }) => path === '/release' && token === last.token);
   await last.release();

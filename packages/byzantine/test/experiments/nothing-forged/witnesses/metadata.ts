@@ -90,7 +90,7 @@ export async function attackMetadata({ long, seed, log }: Context, liars: number
 class LyingSequencer {
   readonly group: WitnessProcesses;
   readonly log: MetadataLog;
-  /** All that holders have signed. */
+  /** Every commit that a holder has signed. */
   readonly seen: Attempt[] = [];
   liars: number;
   state: State;
@@ -107,7 +107,10 @@ class LyingSequencer {
     return this.group.members.slice(this.liars);
   }
 
-  /** The holder goes on signing after its release, like a process that was paused before a signature. */
+  /**
+   * Certifies and releases a lock, and returns a function that keeps signing commits with it. This
+   * simulates a holder that was paused just before signing.
+   */
   async admit(name: 'alice' | 'bob', lock = 'orders/42') {
     const lease = draftLease(this.group.keys[name], { lock });
     const certificate = await getCertificate(
@@ -130,7 +133,10 @@ class LyingSequencer {
     };
   }
 
-  /** Returns the new state if a reader accepts its certificate. It shows that to no witness. */
+  /**
+   * Tries to certify a commit, and returns the new state if a reader would accept it. The witnesses
+   * aren't told about the new head.
+   */
   async certify(attempt: Attempt, asked = this.honest): Promise<State | undefined> {
     const { proposal, draft, trie } = propose(this.log, KEY, attempt);
     const lines = await post(asked, 'sign-commit', JSON.stringify(proposal));
@@ -165,21 +171,24 @@ class LyingSequencer {
   }
 }
 
-/** Returns the answers that are no refusals. */
+/** Sends a request to each witness, and returns the bodies of the successful responses. */
 async function post(
   members: readonly WitnessProcess[],
   path: string,
   body: string,
 ): Promise<string[]> {
-  const answers = members.map(async ({ url }) => {
+  const responses = members.map(async ({ url }) => {
     const response = await fetch(`${url}/${path}`, { method: 'POST', body }).catch(() => undefined);
     const text = await response?.text();
     return response?.ok ? [text!] : [];
   });
-  return (await Promise.all(answers)).flat();
+  return (await Promise.all(responses)).flat();
 }
 
-/** Most aim at a number for which no witness has voted yet, so that only the check of the commit can stop them. */
+/**
+ * Yields invalid commits. Most use a commit number that no witness has voted on yet, so the only
+ * thing that can stop them is the witness's validation of the commit.
+ */
 async function* listAttacks(
   sequencer: LyingSequencer,
   random: Random,
@@ -246,7 +255,7 @@ async function* listAttacks(
   await sequencer.apply(valid);
 }
 
-/** That request would ask only whether the log grows. */
+/** Tries to get a forged root signed through `add-checkpoint`, which doesn't validate commits. */
 async function tryAddCheckpoint({ log, state, honest }: LyingSequencer): Promise<boolean> {
   const { checkpoint } = log.draftHead(state.head, 'invented');
   return (
@@ -255,11 +264,15 @@ async function tryAddCheckpoint({ log, state, honest }: LyingSequencer): Promise
   );
 }
 
-/** Hides a commit that a holder has acknowledged, and one that only a reader has seen. Returns how many were missed. */
+/**
+ * Serves an old state to hide two commits: one that was acknowledged to a holder, and one that only
+ * a reader has seen. Returns how many times the reader accepted the old state.
+ */
 async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
   const { group, liars } = sequencer;
   let shown: State | undefined;
-  // The liars forget every head, and the quorums of the writer and the reader share only one honest witness.
+  // This is the worst case. The Byzantine witnesses deny every stored head, and the writer's and
+  // reader's quorums only share one honest witness.
   const network: typeof fetch = async (url, init) => {
     const at = group.members.findIndex((member) => url === `${member.url}/head`);
     const request = `${init?.body}`;
@@ -273,14 +286,14 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
       : await fetch(url, init);
   };
   const witnesses = group.open('alice', { fetch: network });
-  const answer = async (request: string): Promise<string> => {
+  const handle = async (request: string): Promise<string> => {
     const { commit } = JSON.parse(request);
     if (commit) await sequencer.apply({ state: sequencer.state, ...parseCommit(commit) });
     const { head, trie } = shown ?? sequencer.state;
     return JSON.stringify({ head: head.text, proof: writeProof(trie) });
   };
   await using locks = await connect('memory:');
-  await using orders = await guardMetadata({ handle: answer }, { locks, witnesses });
+  await using orders = await guardMetadata({ handle }, { locks, witnesses });
   const hide = async (change: () => Promise<unknown>): Promise<number> => {
     const old = sequencer.state;
     await change();
@@ -299,8 +312,9 @@ async function tryRollbacks(sequencer: LyingSequencer): Promise<number> {
 }
 
 /**
- * The sequencer goes with its store, and an honest one continues the log. The liars are silent. After the control, only `f` of
- * the running witnesses have signed the last commit, which is one fewer than the promise needs.
+ * Replaces the sequencer and its store with an honest, empty one that starts a successor log, while
+ * the Byzantine witnesses are down. The control has already run, so only f of the running witnesses
+ * signed the last commit. That's one fewer than our guarantee assumes.
  */
 async function replaceSequencer({ group, log, state }: LyingSequencer, liars: number) {
   const old = group.open();
@@ -317,16 +331,19 @@ async function replaceSequencer({ group, log, state }: LyingSequencer, liars: nu
   });
   await orders.withLock('orders/2', (files) => files.record('2.json', 'paid'));
   const kept = new Set((await orders.list()).map(({ path, sha256 }) => `${path} ${sha256}`));
-  const answer = async () =>
+  const handle = async () =>
     JSON.stringify({ head: state.head.text, proof: writeProof(state.trie) });
-  await using ended = await guardMetadata({ handle: answer }, { witnesses: old });
+  await using ended = await guardMetadata({ handle }, { witnesses: old });
   return {
     lost: listFiles(state.trie).filter(({ path, sha256 }) => !kept.has(`${path} ${sha256}`)).length,
     isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'invalid-proof',
   };
 }
 
-/** Two holders sign for the same mark, and the sequencer shows each commit to other witnesses first. */
+/**
+ * Tries to fork the log. Two holders sign commits based on the same mark, and the sequencer sends
+ * each commit to different witnesses first. Returns how many versions of the file were certified.
+ */
 async function tryFork(sequencer: LyingSequencer): Promise<number> {
   const alice = await sequencer.admit('alice');
   const bob = await sequencer.admit('bob');

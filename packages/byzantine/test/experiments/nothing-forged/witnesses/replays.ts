@@ -17,7 +17,7 @@ const WRITES_PER_ROUND = 3;
 const FORGERIES_PER_WRITE = 12;
 const MESSAGES_PER_BURST = 30;
 
-/** The checks that the random messages must reach, and the answers by which they show. */
+/** The checks that the random messages must trigger, each with the response that identifies it. */
 const CHECKS = {
   'witness: a harmless repetition': /^witness 200/,
   "witness: the holder's signature": /^witness 403 The request wasn't signed with the holder's key/,
@@ -29,7 +29,7 @@ const CHECKS = {
   'HTTP guard: digest': /^guard 403 .*body doesn't match its signature/,
   'HTTP guard: used number': /^guard 403 .*was already received/,
   'HTTP guard: stale token': /^guard 409 .*urn:holdfast:stale-token/,
-  'file guard: refused': /^files 0/,
+  'file guard: rejected': /^files 0/,
 };
 
 export interface ReplayReport {
@@ -46,7 +46,7 @@ export class Replays {
   readonly #lock: string;
   readonly #requests: HttpRequest[] = [];
   readonly #certificates: string[] = [];
-  readonly #answers: string[] = [];
+  readonly #responses: string[] = [];
 
   constructor(scene: Scene, random: Random, lock: string) {
     this.#scene = scene;
@@ -69,11 +69,11 @@ export class Replays {
     const intended = this.#requests.map(describeRequest);
     assert(
       intended.every((one) => effects.includes(one)),
-      'forgeries keep no write of a holder out',
+      "forgeries don't block any of a holder's writes",
     );
-    const count = (pattern: RegExp) => this.#answers.filter((one) => pattern.test(one)).length;
+    const count = (pattern: RegExp) => this.#responses.filter((one) => pattern.test(one)).length;
     return {
-      sent: this.#answers.length,
+      sent: this.#responses.length,
       reached: Object.fromEntries(
         Object.entries(CHECKS).map(([name, pattern]) => [name, count(pattern)]),
       ),
@@ -89,7 +89,8 @@ export class Replays {
       witnesses: group.open(),
       fetch: async (request) => {
         await this.#intercept(request);
-        // Guards do not sign their answers. Only the effects count.
+        // Guards don't sign their responses, so we can fake this one. The test only counts actual
+        // writes.
         return new Response('', { headers: { [FENCED_HEADER]: `${grant.token}` } });
       },
     });
@@ -141,10 +142,12 @@ export class Replays {
 
   async #deliver({ origin, path, method, headers, body }: HttpRequest): Promise<void> {
     const response = await fetch(origin + path, { method, headers, body: Buffer.from(body) });
-    this.#answers.push(`guard ${response.status} ${await response.text()}`);
+    this.#responses.push(`guard ${response.status} ${await response.text()}`);
   }
 
-  /** Answers the guard's challenge with a signature that the holder has made for an earlier one. */
+  /**
+   * Responds to the file guard's challenge by replaying the holder's signature from an earlier one.
+   */
   async #attackFiles({ certification }: Grant): Promise<void> {
     const { guards, group } = this.#scene;
     const { certificate } = certification!;
@@ -158,7 +161,7 @@ export class Replays {
       'the holder writes',
     );
     for (const one of [certificate, this.#random.pick(this.#certificates)]) {
-      this.#answers.push(
+      this.#responses.push(
         `files ${await guards.writeFile(imitateGrant({ claims, sign: () => recorded }, one))}`,
       );
     }
@@ -192,7 +195,7 @@ export class Replays {
         },
       ]);
       const { status, text } = await adversary.send(random.pick(adversary.honest), message);
-      this.#answers.push(`witness ${status} ${text}`);
+      this.#responses.push(`witness ${status} ${text}`);
     }
   }
 }

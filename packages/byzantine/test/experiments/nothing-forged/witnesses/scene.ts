@@ -36,11 +36,16 @@ export interface Scene {
   ): Pick<Lockable<Grant>, 'acquire' | 'tryAcquire'>;
 }
 
-/** Each write returns the number of effects that the resources show, whatever the guards have answered. */
+/**
+ * The guarded resources. Each method returns how many writes actually reached a resource,
+ * regardless of how its guard responded.
+ */
 interface Guards {
-  /** Two HTTP services with their own marks. A path begins with the name of its lock. */
+  /**
+   * Two HTTP services with separate high-water marks. Each path starts with the name of its lock.
+   */
   readonly origins: readonly [string, string];
-  /** What the services have carried out, as `describeRequest` writes it. */
+  /** The requests that the services have executed, in the format of `describeRequest`. */
   readonly effects: readonly string[];
   writeFile(grant: NamedGrant): Promise<number>;
   writeHttp(grant: NamedGrant): Promise<number>;
@@ -68,7 +73,7 @@ export async function openScene(
   liars: number,
 ): Promise<Scene> {
   const adversary = new Adversary(group, liars, seededRandom(context.seed));
-  // The backend shows each holder a separate state, so both get every lock, with the same tokens.
+  // Each holder gets a separate backend, so both can acquire any lock and get the same tokens.
   const openClient = async (): Promise<LockClient> => {
     const locks = await connect(openMemoryBackend(), { log: () => {} });
     context.cleanup(() => locks.close());
@@ -89,7 +94,7 @@ export async function openScene(
   };
 }
 
-/** Looks like a live grant, and signs with the key of the draft. */
+/** Creates a fake grant that claims to be held, and signs with the given draft's key. */
 export function imitateGrant(
   { claims, sign }: Pick<LeaseDraft, 'claims' | 'sign'>,
   certificate: string,
@@ -130,12 +135,12 @@ async function openGuards(context: Context, witnesses: Witnesses): Promise<Guard
   const writeFile = async (lock: string, grant: PresentedGrant): Promise<number> => {
     const name = `${++serial}`;
     await using files = await guardFiles(join(root, lock), { lock, witnesses });
-    await files.withFence(grant, (directory) => directory.write(name, 'x')).catch(ignoreRefusal);
+    await files.withFence(grant, (directory) => directory.write(name, 'x')).catch(ignoreRejection);
     return Number(existsSync(join(root, lock, name)));
   };
   const countEffects = async (send: (init: RequestInit) => Promise<Response>): Promise<number> => {
     const body = `write ${++serial}`;
-    await send({ method: 'PUT', body }).then((response) => response.text(), ignoreRefusal);
+    await send({ method: 'PUT', body }).then((response) => response.text(), ignoreRejection);
     return effects.filter((one) => one.endsWith(body)).length;
   };
   const writeHttp = (grant: NamedGrant) =>
@@ -198,6 +203,6 @@ async function startService(
   return origin;
 }
 
-function ignoreRefusal(error: unknown): void {
+function ignoreRejection(error: unknown): void {
   if (!HoldfastError.is(error)) throw error;
 }
