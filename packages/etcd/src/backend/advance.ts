@@ -9,16 +9,17 @@ import type { Header } from '../kv/transaction.ts';
 const DAY_MS = 86_400_000;
 
 /**
- * Ends all sessions. Later tokens will be higher than the clock's token, `above`, and the token that
- * this function returns.
+ * Starts a new epoch, which ends all sessions, and returns the current token. Later tokens will be
+ * higher than that token, than `above`, and than a token derived from `wallMs`.
  */
 export async function advanceFrom(
   kv: Kv,
   header: Header,
   { wallMs, above }: { readonly wallMs: number; readonly above: Token },
 ): Promise<Token> {
-  // Running clients only accept a higher epoch number than the one they know, and a restored cluster
-  // has forgotten its later epochs. So the number is at least the number of days since 2020.
+  // A running client only accepts an epoch number that's higher than any it has seen, but a
+  // restored cluster has lost its latest epoch numbers. To skip past them, we use at least the
+  // number of days since 2020.
   const days = Math.floor(tokenByClock(wallMs) / TOKENS_PER_MS / DAY_MS);
   const epochNumber = Math.max(header.epochNumber + 1, days);
   const raised = await kv.raiseEpoch(epochNumber, {

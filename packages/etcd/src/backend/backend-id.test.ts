@@ -11,7 +11,7 @@ import { etcdBackend } from './backend.ts';
 
 it("a client that isn't allowed to read the backend ID gets grants without it, and a warning", async () => {
   await using kv = createFakeKv();
-  const refusing: Kv = {
+  const restricted: Kv = {
     ...kv,
     txn: (request, options) =>
       flattenTxn(request).operations.some(({ key }) => key === BACKEND_ID_KEY)
@@ -19,7 +19,7 @@ it("a client that isn't allowed to read the backend ID gets grants without it, a
         : kv.txn(request, options),
   };
   const warnings: string[] = [];
-  await using locks = await connect(etcdBackend(refusing), {
+  await using locks = await connect(etcdBackend(restricted), {
     log: (_, text) => void warnings.push(text),
   });
   expect((await locks.acquire('x')).backendId).toBeUndefined();

@@ -1,6 +1,6 @@
 /**
- * Tests how many requests the adapter sends, and injects faults between the adapter and its store
- * that the conformance suite can't produce.
+ * Tests how many requests the backend sends to etcd, and injects faults between the two that the
+ * conformance suite can't produce.
  */
 
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -24,7 +24,7 @@ import type { TxnRequest } from '../kv/transaction.ts';
 import { flattenTxn, mayWrite } from '../kv/txn-contents.ts';
 import { etcdBackend } from './backend.ts';
 
-type Fault = 'lose the request' | 'lose the answer' | undefined;
+type Fault = 'lose the request' | 'lose the response' | undefined;
 
 const lockRequest = (
   id: number,
@@ -49,13 +49,13 @@ const write = (key: string, value: string | null, version?: number): Operation =
 async function setUp() {
   const store = createFakeKv();
   const sent: TxnRequest[] = [];
-  /** For the next transactions, in order. */
+  /** The faults to inject into the next transactions, in order. */
   const faults: Fault[] = [];
   const txn: Kv['txn'] = async (request, options) => {
     sent.push(request);
     const fault = faults.shift();
     if (!fault) return await store.txn(request, options);
-    if (fault === 'lose the answer') await store.txn(request, options).catch(() => {});
+    if (fault === 'lose the response') await store.txn(request, options).catch(() => {});
     throw new HoldfastError('unavailable', fault, { outcome: 'unknown' });
   };
   const backend = etcdBackend({ ...store, txn });
@@ -64,13 +64,13 @@ async function setUp() {
     const by = { holder: 'one', host: 'here', pid: 1 };
     const { id: session } = await backend.open({ ttlMs: 60_000, life: 'ttl', by, namespace: '' });
     let number = 0;
-    const repeat = (operations: Operation[]): Promise<readonly Result[]> =>
+    const retry = (operations: Operation[]): Promise<readonly Result[]> =>
       backend
         .apply({ session, number, operations })
-        .catch((error) => (isTransient(error) ? repeat(operations) : Promise.reject(error)));
+        .catch((error) => (isTransient(error) ? retry(operations) : Promise.reject(error)));
     return async (...operations: Operation[]): Promise<string[]> => {
       number++;
-      return (await repeat(operations)).map((result) =>
+      return (await retry(operations)).map((result) =>
         result.type === 'rejected' ? result.code : result.type,
       );
     };
@@ -84,9 +84,9 @@ async function setUp() {
   return { store, backend, sent, faults, open, apply: await open(), expectLateCopiesToDoNothing };
 }
 
-describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', (fault) => {
+describe.each(['lose the request', 'lose the response'] as const)('when we %s', (fault) => {
   test.each([0, 1, 2, 3, 4, 5, 6, 7])(
-    'of transaction %i, the results are the same, and late copies do nothing',
+    'for transaction %i, the batch has the same results and delayed duplicates change nothing',
     async (at) => {
       const { apply, faults, backend, expectLateCopiesToDoNothing } = await setUp();
       await apply(write('taken', 'x'), lockRequest(1, 'held'));
@@ -124,17 +124,17 @@ describe.each(['lose the request', 'lose the answer'] as const)('if faults %s', 
   );
 });
 
-test('a refused operation spares the others of its transaction', async () => {
+test("rejecting one operation doesn't affect the others in the same transaction", async () => {
   const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
   faults.push('lose the request');
   expect(
-    await apply(lockRequest(1, 'a'), write('k'.repeat(2_000_000), 'x'), write('b', 'x')),
+    await apply(lockRequest(1, 'a'), write('k'.retry(2_000_000), 'x'), write('b', 'x')),
   ).toEqual(['requested', 'request-too-large', 'written']);
   await expectLateCopiesToDoNothing();
 });
 
-describe('a full store', () => {
-  test('reports the write that fills it as written, although etcd answers with an error', async () => {
+describe('when etcd is full', () => {
+  test('the write that fills it is reported as written, even though etcd responds with an error', async () => {
     const { store, apply } = await setUp();
     const makeRoom = fillAtNextWrite(store, 'last');
     expect(await apply(lockRequest(1, 'a'), write('last', 'x'))).toEqual(['requested', 'written']);
@@ -143,7 +143,7 @@ describe('a full store', () => {
     expect(await apply(lockRequest(2, 'a', 'exclusive', false))).toEqual(['requested']);
   });
 
-  test('costs the session if a write may still arrive', async () => {
+  test('the session is lost if a write with no response could still arrive', async () => {
     const { store, apply, faults } = await setUp();
     store.setFull(true);
     faults.push('lose the request');
@@ -153,7 +153,7 @@ describe('a full store', () => {
     });
   });
 
-  test('takes deletes, whose late copies spare newer keys', async () => {
+  test("deletes still work, and delayed duplicates of them don't remove newer keys", async () => {
     const { store, apply, expectLateCopiesToDoNothing } = await setUp();
     await apply(lockRequest(1, 'a'), write('b', 'x'));
     store.setFull(true);
@@ -163,7 +163,7 @@ describe('a full store', () => {
     await expectLateCopiesToDoNothing();
   });
 
-  test('gives a session for deletes, which ends when it could do more', async () => {
+  test('a new session can only delete, and is lost once etcd has room again', async () => {
     const { store, apply, open } = await setUp();
     await apply(write('a', 'x'));
     store.setFull(true);
@@ -180,7 +180,7 @@ describe('a full store', () => {
   });
 });
 
-test('64 cycles at once take two transactions, and use the same keys each time', async () => {
+test('acquiring and releasing 64 locks at once takes two transactions, and reuses the same keys', async () => {
   const { apply, sent } = await setUp();
   const ids = Array.from({ length: 64 }, (_, id) => id);
   const cycle = async (first: number) => {
@@ -197,7 +197,7 @@ test.each([8, 200])(
   "a handoff among %i waiters takes two writes and doesn't read the queue",
   async (length) => {
     const { backend, sent } = await setUp();
-    // With a running clock, the log of a long wait would read the queue.
+    // Freeze the clock. Otherwise, the client would read the queue in order to log a long wait.
     await using locks = new LockClient(backend, { clock: new ManualClock() });
     let grant = await locks.acquire('a');
     const waiters = Array.from({ length }, () => locks.acquire('a'));
@@ -217,11 +217,11 @@ test.each([8, 200])(
   },
 );
 
-describe('a crowd of waiters in one session', () => {
+describe('with many waiters in one session', () => {
   const CROWD = 100;
   const ids = Array.from({ length: CROWD }, (_, at) => at + 1);
 
-  test('joins without reading the queue', async () => {
+  test('new waiters join without reading the queue', async () => {
     const { apply, sent } = await setUp();
     await apply(...ids.map((id) => lockRequest(id, 'a')));
     sent.length = 0;
@@ -231,14 +231,15 @@ describe('a crowd of waiters in one session', () => {
     expect(operations.filter((one) => one.type === 'range' && one.newestFirst)).toEqual([]);
   });
 
-  test('does not overtake a lock request of another session in its midst', async () => {
+  test("no waiter overtakes another session's request that's queued among them", async () => {
     const { store, backend } = await setUp();
     await using own = new LockClient(backend, { clock: new ManualClock() });
     await using other = new LockClient(etcdBackend({ ...store, close: async () => {} }), {});
     const waiters = [];
     for (const client of [...ids.map(() => own), other, own, own]) {
       waiters.push(client.acquire('a'));
-      // Operations keep their order, so the waiter has joined after this one.
+      // A session's operations run in order, so once this lock is acquired, the waiter above has
+      // joined its queue.
       if (waiters.length >= CROWD) await client.withLock('b', () => {});
     }
     let holders = 0;

@@ -1,7 +1,7 @@
 /**
- * The lock backend for etcd. It maps the backend contract onto keys, leases,
- * and watches. A session is a lease, a lock's queue is the set of keys under its name (see
- * `data/keys.ts`), a fencing token is a revision, and an epoch is identified by a number.
+ * The lock backend for etcd. It maps the backend contract onto keys, leases, and watches. A session
+ * is a lease, a lock's queue is the set of keys under its name (see `data/keys.ts`), a fencing
+ * token is a revision, and an epoch is identified by a number.
  */
 
 import {
@@ -50,10 +50,10 @@ export interface EtcdBackendOptions {
   readonly random?: Random | undefined;
 }
 
-/** With fewer sessions, the backend does not look for those that have ended without it. */
+/** The backend only starts sweeping for expired sessions once it has this many. */
 const SWEEP_SESSIONS_MIN = 64;
 
-/** Closing the backend closes `kv`. */
+/** Creates a lock backend on top of an etcd client. Closing the backend also closes `kv`. */
 export function etcdBackend(
   kv: Kv,
   { clock = systemClock, random = systemRandom }: EtcdBackendOptions = {},
@@ -160,7 +160,8 @@ class EtcdBackend implements Backend {
     const { kv } = this.#store;
     const { header } = await read(this.#store.reader(signal));
     if (epochOf(header) === after) {
-      // The name comes first, because a repeated call does nothing once the epoch number has risen.
+      // Write the backend ID first, because retrying this call does nothing once the epoch number
+      // has increased.
       if (backendId !== undefined) await writeBackendId(kv, backendId);
       await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
     }
@@ -183,14 +184,17 @@ class EtcdBackend implements Backend {
     return runner;
   }
 
-  /** Undefined if the user may not read the name, or if a full store has none yet. */
+  /**
+   * Returns the backend ID, or `undefined` if this user can't read it, or if etcd is too full to
+   * create one.
+   */
   #readBackendId(): Promise<string | undefined> {
     return readOrCreateBackendId({ kv: this.#store.kv, random: this.#time.random })
       .catch(ignore('permission-denied'))
       .catch(ignore('no-space'));
   }
 
-  /** Forgets sessions that have expired, or that another process has ended, such as the sessions of owned locks. */
+  /** Drops sessions that expired or that another process ended, which happens with owned locks. */
   async #sweep(): Promise<void> {
     this.#sweepAtSize = 2 * this.#sessions.size;
     for (const { session } of [...this.#sessions.values()]) {

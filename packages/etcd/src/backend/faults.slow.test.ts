@@ -35,7 +35,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   afterAll(() => server?.stop());
 
-  it('`lead` resolves if the client closes while its lock request is on the way', async () => {
+  it('`lead` resolves if the client closes while its lock request is in flight', async () => {
     for (let round = 0; round < 60; round++) {
       const client = await connect(etcdUrl(server), { log: () => {} });
       const leading = client.election('closing').lead(({ signal }) => once(signal, 'abort'));
@@ -44,25 +44,25 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     }
   });
 
-  it('a connection that was dropped while the process was frozen is not used again', async () => {
+  it("the client doesn't reuse a connection that was dropped while its process was frozen", async () => {
     await using proxy = await startProxy(server.port);
     const clock = new ManualClock();
     await using backend = etcdBackend(await openKv(`etcd://127.0.0.1:${proxy.port}`, { clock }));
     await backend.status();
     proxy.silence();
     clock.skip(25_000);
-    await within(backend.status(), 'the answer');
+    await within(backend.status(), 'the response');
   });
 
   it(`locks stay exclusive, tokens increase, and nothing counts twice on a bad network (seed ${seed})`, async () => {
     const tokens: number[] = [];
     let inside = 0;
     let most = 0;
-    let struck = 0;
-    const work = async (n: number): Promise<void> => {
+    let injected = 0;
+    const runClient = async (n: number): Promise<void> => {
       const inner = await openKv(etcdUrl(server));
       const kv = faultyKv(inner, { random: seededRandom(seed + n) });
-      const guards = [dropRequest(20), dropResponse(20), duplicate(), delayResponse(30)].map(
+      const faults = [dropRequest(20), dropResponse(20), duplicate(), delayResponse(30)].map(
         (verdict) => kv.inject(sometimes(0.05, verdict)),
       );
       const client = new LockClient(etcdBackend(kv), { ttl: 10_000, random: systemRandom });
@@ -74,18 +74,18 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
           inside--;
         });
       }
-      struck += guards.reduce((sum, { hits }) => sum + hits, 0);
-      for (const guard of guards) guard.uninstall();
+      injected += faults.reduce((sum, { hits }) => sum + hits, 0);
+      for (const fault of faults) fault.uninstall();
       await client.close();
       await inner.close();
     };
-    await Promise.all(Array.from({ length: CLIENTS }, (_, n) => work(n)));
+    await Promise.all(Array.from({ length: CLIENTS }, (_, n) => runClient(n)));
     const reader = await openKv(etcdUrl(server));
     const client = new LockClient(etcdBackend(reader), {});
     const counted = await client.counter('bad-network').get();
     await client.close();
     await reader.close();
-    expect(struck).toBeGreaterThan(0);
+    expect(injected).toBeGreaterThan(0);
     expect(most).toBe(1);
     expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => Number(a - b)));
     expect(Number(counted)).toBe(CLIENTS * TURNS);

@@ -1,3 +1,5 @@
+/** Tests that our lock requests share a queue correctly with other etcd clients. */
+
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { withStore } from '../../../holdfast/src/testing/backend/test-store.ts';
@@ -17,7 +19,7 @@ async function setUp() {
   };
 }
 
-test('a lock request is one key below its name, with its lease, and its token is the creation of that key', async () => {
+test("a lock request is one leased key under the lock's name, and its token is that key's create revision", async () => {
   const { kv, fixture } = await setUp();
   await withStore(fixture, async (store) => {
     const { token, session } = await store.request(store.a);
@@ -28,7 +30,7 @@ test('a lock request is one key below its name, with its lease, and its token is
   });
 });
 
-test('a lock request waits for the holder and the waiters of other etcd clients', async () => {
+test('a lock request waits until the holders and waiters from other etcd clients are gone', async () => {
   const { kv, fixture } = await setUp();
   const requestAsEtcdctl = async (): Promise<bigint> => {
     const { id } = await kv.grantLease({ ttlMs: 60_000 });

@@ -12,19 +12,19 @@ import type { KeyValue, OperationResult } from '../kv/transaction.ts';
 import { etcdBackend } from './backend.ts';
 import { parseSessionId } from './data/keys.ts';
 
-/** Counts the bytes of the values that it returns. */
+/** A `Kv` that counts how many bytes of values it returns. */
 class CountingKv extends KvWrapper {
   bytes = 0;
-  /** As etcd 3.7 does. */
+  /** Whether to report every lease as 0 in a `keysOnly` read, as etcd 3.7 does. */
   hidesLeasesOfKeys = false;
   override txn: Kv['txn'] = async (...given) => {
-    const answer = await this.inner.txn(...given);
-    for (const result of answer.results) this.#countResult(result);
-    const [[operation] = [], [result]] = [given[0].success, answer.results];
+    const response = await this.inner.txn(...given);
+    for (const result of response.results) this.#countResult(result);
+    const [[operation] = [], [result]] = [given[0].success, response.results];
     const isHidden = this.hidesLeasesOfKeys && operation?.type === 'range' && operation.keysOnly;
-    if (!isHidden || result?.type !== 'range') return answer;
+    if (!isHidden || result?.type !== 'range') return response;
     const kvs = result.kvs.map((kv) => ({ ...kv, lease: 0n }));
-    return { ...answer, results: [{ ...result, kvs }] };
+    return { ...response, results: [{ ...result, kvs }] };
   };
 
   #countResult(result: OperationResult): void {
@@ -48,7 +48,7 @@ async function setUp(options: LockClientOptions = {}) {
   return { kv, connect };
 }
 
-it('data with a lease is no lock request, and no force releases it', async () => {
+it("an unrelated key with a lease doesn't count as a holder, and a forced release leaves it alone", async () => {
   const { kv, connect } = await setUp();
   const other = connect('b');
   const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
@@ -61,7 +61,7 @@ it('data with a lease is no lock request, and no force releases it', async () =>
   expect(await readKeys(kv, key)).toHaveLength(1);
 });
 
-it('a holder can store data with its lease below the name of its lock', async () => {
+it("a key that a holder stores under its lock's name with its own lease doesn't block the next holder", async () => {
   const { kv, connect } = await setUp();
   const [locks, other] = [connect('a'), connect('b')];
   await locks.withLock('orders/42', async ({ session }) => {
@@ -74,7 +74,7 @@ it('a holder can store data with its lease below the name of its lock', async ()
   await other.withLock('orders/42', () => {}, { waitTimeout: 0 });
 });
 
-it('the values of other data are not read', async () => {
+it("locking doesn't read all the values of unrelated keys under the lock's name", async () => {
   const { kv, connect } = await setUp();
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 50; i++) {
@@ -92,7 +92,7 @@ it('the values of other data are not read', async () => {
   expect(kv.bytes).toBeLessThan(1_000_000);
 });
 
-it('a long queue is found on a backend that shows no leases with keysOnly', async () => {
+it('finds the holder among many keys even if etcd omits leases from a keysOnly read', async () => {
   const { kv, connect } = await setUp();
   kv.hidesLeasesOfKeys = true;
   const [locks, other] = [connect('a'), connect('b')];
@@ -102,7 +102,7 @@ it('a long queue is found on a backend that shows no leases with keysOnly', asyn
   expect((await other.inspect('orders')).holder).toMatchObject({ token });
 });
 
-it('the values of data whose keys look like lock requests are not read', async () => {
+it("inspecting a lock doesn't read all the values of unrelated keys that are named like lock requests", async () => {
   const { kv, connect } = await setUp();
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 1_000; i++) {

@@ -51,7 +51,9 @@ function fixtureOn(served: () => Served): OpenFixture {
 
 /** The cases that also run on three members. */
 const CORE: ReadonlySet<string> = new Set(['lock', 'session', 'election']);
-/** Cases that expect an epoch number that was never raised. */
+/**
+ * Groups that need a dedicated server, because they assume its epoch number has never been raised.
+ */
 const ALONE: ReadonlySet<string> = new Set(['a restored backend']);
 
 describe.skipIf(!installed('etcd'))('on a real etcd', () => {

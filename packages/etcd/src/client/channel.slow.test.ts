@@ -28,7 +28,7 @@ async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
 }
 
 describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
-  it('an endpoint that refuses connections is skipped', async () => {
+  it('skips an endpoint that refuses connections', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     const kv = await opened(`etcd://127.0.0.1:${await freePort()},127.0.0.1:${server.port}`);
@@ -142,7 +142,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await expect(within(watch.next(), 'the watch to fail')).rejects.toMatchObject({ code });
   });
 
-  it('leaves a silent member even if every caller gives up before the attempt times out', async () => {
+  it('fails over from an unresponsive member even if every caller gives up before the attempt times out', async () => {
     await using etcd = await startEtcd();
     await using proxy = await startProxy(etcd.port);
     const clock = new ManualClock();
@@ -170,13 +170,13 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     proxy.silence();
     await putKey(await opened(etcdUrl(etcd)), 'seen');
 
-    // The first step starts the client's check, and the second one times it out.
+    // The first advance starts the client's health check, and the second one makes it time out.
     for (const ms of [5_000, 600_000]) {
       clock.advance(ms);
       await setImmediate();
     }
-    const ticking = setInterval(() => clock.advance(10), 50);
-    onTestFinished(() => clearInterval(ticking));
+    const advancing = setInterval(() => clock.advance(10), 50);
+    onTestFinished(() => clearInterval(advancing));
     expect((await within(watch.next(), 'the event')).value.events).toHaveLength(1);
   });
 
@@ -236,7 +236,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     expect((await watch.next()).value.events).toHaveLength(1);
   });
 
-  it('a renewal leaves a silent connection before its lease ends', async () => {
+  it('a renewal on an unresponsive connection times out based on its TTL, not the attempt timeout', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
@@ -247,7 +247,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await expect(kv.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
   });
 
-  it('every call obeys its signal while the server is silent', async () => {
+  it('a signal aborts every kind of call while the server is unresponsive', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
@@ -257,10 +257,10 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     const clock = new ManualClock();
     const kv = await opened(`etcd://${at}`, { clock });
     proxy.silence();
-    const deaf = createServer(() => {}).listen(0, '127.0.0.1');
-    onTestFinished(() => void deaf.close());
-    await once(deaf, 'listening');
-    const { port } = deaf.address() as AddressInfo;
+    const unresponsive = createServer(() => {}).listen(0, '127.0.0.1');
+    onTestFinished(() => void unresponsive.close());
+    await once(unresponsive, 'listening');
+    const { port } = unresponsive.address() as AddressInfo;
     const aborting = new AbortController();
     const { signal } = aborting;
     const key = utf8('x');
@@ -278,7 +278,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await kv.close();
   });
 
-  it('a write on a member that stalls is unknown, not repeated', async () => {
+  it("a write to a stalled member has an unknown outcome, and isn't retried", async () => {
     const cluster = await startEtcdCluster();
     onTestFinished(() => cluster.stop());
     const url = etcdUrl(...cluster.members);
@@ -287,21 +287,21 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
       callTimeout: '10m',
     });
     // All members are stalled, so a retry at another member would be visible in the final state.
-    const goOn = (): void => {
+    const resume = (): void => {
       for (const member of cluster.members) member.signal('SIGCONT');
     };
-    onTestFinished(goOn);
+    onTestFinished(resume);
     await Promise.all(cluster.members.map((member) => member.stopProcess()));
     await expect(within(putKey(kv, 'once'), 'the failure')).rejects.toMatchObject({
       outcome: 'unknown',
     });
-    goOn();
+    resume();
     for (const member of cluster.members) await putKey(await opened(etcdUrl(member)), 'after');
     const [found] = await readKeys(kv, 'once');
     expect(found?.version ?? 1).toBe(1);
   });
 
-  it('a token that the server no longer knows is replaced by a new login', async () => {
+  it('logs in again when etcd turns on authentication or restarts and loses its auth tokens', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
     const ctl = (...args: string[]): void => void etcdctl(server, ...args);

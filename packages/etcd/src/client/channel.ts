@@ -130,7 +130,8 @@ export class Channel {
     { deadlineMs, ...options }: ChannelCallOptions & { headers: Headers; deadlineMs: number },
   ): Promise<Response> {
     const { endpoints, onRetry } = this.#config;
-    // With a single member, giving up early wouldn't get the call to anyone else.
+    // With only one endpoint, there's nowhere to fail over to, so an attempt gets the whole
+    // timeout.
     const attemptMsMax = endpoints.length > 1 ? this.attemptTimeoutMs : Number.POSITIVE_INFINITY;
     let unavailable: HoldfastError | undefined;
     for (let attempt = 1; ; attempt++) {
@@ -148,7 +149,7 @@ export class Channel {
         if (error.code === 'unavailable') unavailable = error;
         onRetry?.(error);
       }
-      // If the signal aborts, the next attempt throws.
+      // It's safe to ignore an abort during the backoff, because the next attempt will throw it.
       if (attempt % endpoints.length === 0) {
         await sleep(this.#clock, ROUND_BACKOFF_MS, options.signal).catch(() => {});
       }
@@ -242,7 +243,10 @@ function isMemberFault(error: unknown): error is HoldfastError {
   return HoldfastError.is(error, 'unavailable', 'deadline-exceeded');
 }
 
-/** If a call timed out after an earlier attempt failed, that failure says more about the cause. */
+/**
+ * If a call timed out after an earlier attempt failed, reports that earlier failure, because it
+ * says more about the cause.
+ */
 function preferCause(error: HoldfastError, earlier: HoldfastError | undefined): HoldfastError {
   if (error.code !== 'deadline-exceeded' || !earlier) return error;
   return new HoldfastError('unavailable', earlier.message, {
@@ -251,7 +255,10 @@ function preferCause(error: HoldfastError, earlier: HoldfastError | undefined): 
   });
 }
 
-/** "user name is empty" means that authentication was turned on after a login that gave no token. */
+/**
+ * Returns whether logging in again could fix an error. "user name is empty" means that
+ * authentication was turned on after we logged in without getting a token.
+ */
 export function needsNewLogin(error: unknown): boolean {
   return (
     HoldfastError.is(error, 'unauthenticated') &&

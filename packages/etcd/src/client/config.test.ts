@@ -1,8 +1,10 @@
+/** Tests parsing etcd URLs and options. */
+
 import type { EtcdOptions } from 'holdfast';
 import { expect, test } from 'vitest';
 import { hasRestrictedRights, parseEtcdUrl } from './config.ts';
 
-test('a URL lists endpoints, whose port is 2379 unless they name one', () => {
+test('parses every endpoint in a URL, and defaults the port to 2379', () => {
   expect(parseEtcdUrl('etcd://a,b:1,[::1]:65535/').endpoints).toEqual([
     { host: 'a', port: 2379 },
     { host: 'b', port: 1 },
@@ -10,15 +12,15 @@ test('a URL lists endpoints, whose port is 2379 unless they name one', () => {
   ]);
 });
 
-test.each(['a:0', 'a:65536', 'a:b', ':2379', '::1', 'a,'])('%s is not an endpoint', (hosts) => {
-  const refusal = {
+test.each(['a:0', 'a:65536', 'a:b', ':2379', '::1', 'a,'])('rejects %s as an endpoint', (hosts) => {
+  const rejection = {
     code: 'invalid-argument',
     message: expect.stringContaining('not a valid endpoint'),
   };
-  expect(() => parseEtcdUrl(`etcd://${hosts}`)).toThrow(expect.objectContaining(refusal));
+  expect(() => parseEtcdUrl(`etcd://${hosts}`)).toThrow(expect.objectContaining(rejection));
 });
 
-test('etcds uses TLS even without options for it', () => {
+test('an etcds:// URL uses TLS even without TLS options', () => {
   expect(parseEtcdUrl('etcd://a').tls).toBeUndefined();
   expect(parseEtcdUrl('etcds://a').tls).toEqual({});
   expect(parseEtcdUrl('etcds://a', { tls: { ca: 'ca' } }).tls).toEqual({ ca: 'ca' });
@@ -30,6 +32,6 @@ test.each<[EtcdOptions, boolean]>([
   [{ user: 'app' }, true],
   [{ tls: { cert: 'certificate' } }, true],
   [{ tls: { pfx: 'archive' } }, true],
-])('the server may restrict the rights of a client with %j: %s', (options, isRestricted) => {
+])('for the options %j, hasRestrictedRights returns %s', (options, isRestricted) => {
   expect(hasRestrictedRights(parseEtcdUrl('etcd://a', options))).toBe(isRestricted);
 });

@@ -9,7 +9,7 @@ import { checkOptions, clientTls, type OptionNames } from 'holdfast/internal';
 export interface Endpoint {
   readonly host: string;
   readonly port: number;
-  /** A Unix socket instead of host and port. */
+  /** The path of a Unix socket to use instead of the host and port. */
   readonly path?: string;
 }
 
@@ -38,14 +38,19 @@ export interface EtcdConfig extends EtcdOptions {
 const DEFAULT_PORT = 2379;
 
 /**
- * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://a?ca=FILE&cert=FILE&key=FILE` with TLS, and `etcd+unix:/path`
- * for a socket. If the URL has a user but no password, HOLDFAST_PASSWORD is used, which keeps the password out of
- * command lines.
+ * Parses an etcd URL in one of these forms:
+ *
+ * - `etcd://user:secret@a:2379,b,c:2381`
+ * - `etcds://a?ca=FILE&cert=FILE&key=FILE` for TLS
+ * - `etcd+unix:/path` for a Unix socket
+ *
+ * If the URL has a user but no password, we use `HOLDFAST_PASSWORD`, which keeps the password out
+ * of command lines.
  */
 export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig {
   checkOptions(options, URL_OPTIONS);
   if (url.startsWith('etcd+unix:')) {
-    // Node.js would report a misleading error about permissions or a missing file.
+    // On Windows, Node.js would report a misleading error about permissions or a missing file.
     if (process.platform === 'win32') {
       throw new HoldfastError(
         'unsupported',
@@ -101,7 +106,9 @@ export function authorityOf({ host, port }: Endpoint): string {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
-/** Whether etcd knows this client by name, and so may deny it access to some keys. */
+/**
+ * Returns whether this client identifies itself to etcd, in which case etcd may deny it some keys.
+ */
 export function hasRestrictedRights({ user, tls }: EtcdConfig): boolean {
   return user !== undefined || tls?.cert !== undefined || tls?.pfx !== undefined;
 }

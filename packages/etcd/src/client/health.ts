@@ -18,7 +18,9 @@ export async function readHealth(url: string): Promise<EtcdHealth> {
   }
 }
 
-/** etcd's gRPC API doesn't report the time, so we read it from the `Date` header of an HTTP response. */
+/**
+ * Reads etcd's clock from the `Date` header of an HTTP response, because gRPC doesn't report it.
+ */
 async function readClock({ endpoints, tls }: EtcdConfig): Promise<EtcdHealth['clock']> {
   const endpoint = endpoints[0]!;
   if (endpoint.path !== undefined) return undefined;

@@ -119,7 +119,8 @@ export class EtcdKv implements Kv {
     const lease = await this.#channel
       .unary(LEASE_GRANT, { id, ttlSeconds }, { effect: 'write', signal })
       .catch((error: unknown) => {
-        // If a full cluster did grant the lease, it has no keys and nobody knows its ID.
+        // Treat this as rejected. Even if the full cluster did grant the lease, it has no keys and
+        // nobody knows its ID.
         throw HoldfastError.is(error, 'no-space') ? withOutcome(error, 'rejected') : error;
       });
     const grantedMs = lease.ttlSeconds * 1_000;

@@ -1,3 +1,5 @@
+/** Tests the client against an etcd that only lets root read a member's status. */
+
 import { once } from 'node:events';
 import { connect, createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
@@ -7,7 +9,10 @@ import { startEtcd } from '#support/servers/etcd.ts';
 import { openKv, putKey } from '../../test/kv/helpers.ts';
 import { readHealth } from './health.ts';
 
-/** Makes any etcd answer like the releases that keep the Maintenance service for root. Returns the port. */
+/**
+ * Starts a proxy that denies access to etcd's Maintenance service, as some releases do for everyone
+ * but root. Returns its port.
+ */
 async function withoutMaintenance(url: string): Promise<number> {
   const etcd = connect(url).on('error', () => {});
   const proxy = createServer().on('stream', (stream: ServerHttp2Stream, headers) => {
@@ -34,7 +39,7 @@ async function withoutMaintenance(url: string): Promise<number> {
 }
 
 test.skipIf(!installed('etcd'))(
-  'a user who may not see the status of etcd can use it',
+  "a user who can't read etcd's status can still connect and write",
   async () => {
     await using etcd = await startEtcd();
     const url = `etcd://127.0.0.1:${await withoutMaintenance(etcd.url)}`;

@@ -1,3 +1,5 @@
+/** Tests lease renewal failures and timeouts. */
+
 import { expect, test, vi } from 'vitest';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
@@ -8,17 +10,17 @@ test.each([
   { code: 'unauthenticated', logins: 1 },
   { code: 'unavailable', logins: 0 },
 ] as const)(
-  'a failed renewal drops its connection, and the login only if that was refused: $code',
+  'a renewal that fails with $code drops its connection, and only drops a rejected login',
   async ({ code, logins }) => {
     const clock = new ManualClock();
-    const refusal = new HoldfastError(code, 'refused');
+    const failure = new HoldfastError(code, 'failed');
     const stream = async (_: unknown, listener: { onEnd(error: HoldfastError): void }) => ({
-      stream: { send: () => listener.onEnd(refusal), cancel() {}, finish() {} },
+      stream: { send: () => listener.onEnd(failure), cancel() {}, finish() {} },
       connection: 3,
     });
     const channel = { stream, forgetLogin: vi.fn(), failOver: vi.fn() };
     const renewal = renewLease(channel as unknown as Channel, 1n, { clock, timeoutMs: 100 });
-    await expect(renewal).rejects.toMatchObject({ code, message: 'refused' });
+    await expect(renewal).rejects.toMatchObject({ code, message: 'failed' });
     expect(channel.forgetLogin).toHaveBeenCalledTimes(logins);
     expect(channel.failOver.mock.calls).toEqual([[3]]);
     expect(clock.pending).toBe(0);
@@ -29,13 +31,16 @@ test.each([
   { attemptMs: 2_000, ttlMs: 4_000, limitMs: 1_000 },
   { attemptMs: 2_000, ttlMs: 60_000, limitMs: 5_000 },
   { attemptMs: 9_000, ttlMs: 60_000, limitMs: 9_000 },
-])('the time limit of a renewal follows from %j', ({ attemptMs, ttlMs, limitMs }) => {
-  const limits = new RenewalTimeouts(attemptMs);
-  limits.set(1n, ttlMs);
-  expect(limits.get(1n)).toBe(limitMs);
-});
+])(
+  "a renewal's timeout depends on the TTL and the attempt timeout: %j",
+  ({ attemptMs, ttlMs, limitMs }) => {
+    const limits = new RenewalTimeouts(attemptMs);
+    limits.set(1n, ttlMs);
+    expect(limits.get(1n)).toBe(limitMs);
+  },
+);
 
-test('the limits of 1,000 leases are kept, and the one with the oldest renewal is dropped first', () => {
+test('remembers renewal timeouts for 1,000 leases, and drops the least recently renewed one first', () => {
   const limits = new RenewalTimeouts(2_000);
   for (let id = 1n; id <= 1_000n; id++) limits.set(id, 4_000);
   limits.set(1n, 4_000);

@@ -11,7 +11,10 @@ interface RenewalOptions {
   readonly timeoutMs: number;
 }
 
-/** If the renewal fails or times out, the connection may be dead, so the channel fails over. */
+/**
+ * Renews a lease. If that fails or times out, the connection may be dead, so the channel fails
+ * over.
+ */
 export async function renewLease(
   channel: Channel,
   id: LeaseId,

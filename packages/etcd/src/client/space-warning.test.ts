@@ -1,10 +1,12 @@
+/** Tests the warning about a large etcd database. */
+
 import { expect, it } from 'vitest';
 import { ManualClock, sleep } from '../../../holdfast/src/base/clock.ts';
 import { systemClock } from '../../../holdfast/src/base/node/system.ts';
 import type { Channel } from './channel.ts';
 import { watchSpace } from './space-warning.ts';
 
-it('a large database is reported before etcd refuses writes', async () => {
+it('warns about a large database before etcd starts rejecting writes', async () => {
   const clock = new ManualClock();
   const warnings: string[] = [];
   let dbSize = 2 ** 29;

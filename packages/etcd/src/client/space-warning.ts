@@ -10,7 +10,7 @@ const CHECK_EVERY_MS = 3_600_000;
 /** Half of etcd's default quota. */
 const LARGE_BYTES = 2 ** 30;
 
-/** Checks the size once an hour, until the returned function is called. */
+/** Checks the database's size once an hour, until you call the returned function. */
 export function watchSpace(
   channel: Channel,
   clock: Clock,
@@ -29,7 +29,7 @@ export function watchSpace(
   const schedule = (): void => {
     const onDue = (): void => {
       schedule();
-      // After a failure, the next check tries again.
+      // Ignore a failed check, because there's another one in an hour.
       check().catch(() => {});
     };
     cancel = clock.wakeAt(clock.now() + CHECK_EVERY_MS, onDue, true);

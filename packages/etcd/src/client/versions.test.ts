@@ -1,3 +1,5 @@
+/** Tests which etcd versions get a warning. */
+
 import { expect, it } from 'vitest';
 import { versionWarning } from './versions.ts';
 

@@ -24,7 +24,7 @@ import {
 
 export interface WatchesOptions {
   readonly channel: Channel;
-  /** Its timers must not keep the process alive. */
+  /** A background clock, whose timers don't keep the process alive. */
   readonly clock: Clock;
   /** The limit on the total size of events that readers haven't taken yet. */
   readonly bufferedBytesMax: number;
@@ -181,7 +181,7 @@ export class Watches {
 
   #confirmed(watch: Watch, header: Header): void {
     this.#backoffMs = BACKOFF_MS_MIN;
-    // The reader only hears about the first confirmation, because it never notices a reconnect.
+    // Only report the first confirmation, so that reconnects are invisible to the reader.
     if (!watch.seen) watch.batches.add({ header, events: [] });
     watch.seen = header;
     watch.wasDenied = false;

@@ -1,3 +1,5 @@
+/** Tests the helpers that build key ranges. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Bytes, compareBytes } from '../../../holdfast/src/base/bytes.ts';

@@ -3,7 +3,10 @@ import type { Bytes } from 'holdfast/internal';
 
 export interface KeyRange {
   readonly key: Bytes;
-  /** Exclusive. Without it, the range is a single key. One zero byte means that there's no end. */
+  /**
+   * The exclusive end of the range. Omit it for a single key, or use one zero byte for no upper
+   * bound.
+   */
   readonly end?: Bytes | undefined;
 }
 

@@ -1,3 +1,5 @@
+/** Tests the helpers that inspect transactions. */
+
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import type { Operation, TxnRequest } from './transaction.ts';

@@ -1,4 +1,4 @@
-/** Injects the faults of `faultyBackend` one level lower, between the etcd backend and etcd. */
+/** Injects the same faults as `faultyBackend`, but between the lock backend and etcd. */
 
 import {
   type FaultOptions,

@@ -6,8 +6,9 @@ import type { Kv } from '../../src/kv/contract.ts';
 import { flattenTxn } from '../../src/kv/txn-contents.ts';
 
 /**
- * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still
- * fails with `no-space`, like all later puts. Returns a function that makes room again.
+ * Makes the store fill up on the next write to a key that contains `part`. That write is applied,
+ * but if it includes a put, it still fails with `no-space`, and so do all later puts. Returns a
+ * function that frees the space again.
  */
 export function fillAtNextWrite(kv: Kv, part: string): () => void {
   const txn = kv.txn.bind(kv);

@@ -37,7 +37,7 @@ export class KeyHistory {
   revision: Revision = 1;
   readonly #hasLease: (id: LeaseId) => boolean;
   readonly #events: WatchEvent[] = [];
-  /** The same events, grouped by key. */
+  /** The same events as `#events`, grouped by key. */
   readonly #byKey = new Map<string, WatchEvent[]>();
 
   constructor(hasLease: (id: LeaseId) => boolean) {

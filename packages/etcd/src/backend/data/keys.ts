@@ -22,12 +22,18 @@ const LOCK_REQUEST_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
 
 export interface LockRequestKey {
   readonly name: string;
-  /** The lease that made the lock request. A moved lock request keeps its key, and has another lease. */
+  /**
+   * The lease that created the lock request. If the request is moved to another session, it keeps
+   * this key but is attached to a different lease.
+   */
   readonly lease: LeaseId;
   readonly isCandidate: boolean;
 }
 
-/** Contains the lock requests on a name, but also those on names below it, and any other data. */
+/**
+ * Returns the key range for a lock's queue. The range also includes nested lock names and any
+ * unrelated keys with the same prefix.
+ */
 export function queueRange(name: string): KeyRange {
   return prefixRange(utf8(`${name}/`));
 }
@@ -39,7 +45,7 @@ export function lockRequestKey(
   return `${name}/${leaseHex(lease)}-${isCandidate ? 'c' : ''}${number}`;
 }
 
-/** Returns `undefined` if no lock request can have this key. */
+/** Parses a lock request's key. Returns `undefined` if the key doesn't have that format. */
 export function parseLockRequestKey(key: string): LockRequestKey | undefined {
   const slash = key.lastIndexOf('/');
   const match = slash > 0 && LOCK_REQUEST_PART.exec(key.slice(slash + 1));
@@ -51,13 +57,15 @@ export function parseLockRequestKey(key: string): LockRequestKey | undefined {
   };
 }
 
-/** The key that describes the candidate with this lock request. */
+/** Returns the key that holds an election candidate's description, given its lock request's key. */
 export function candidateKey(lockRequest: string): string {
   const slash = lockRequest.lastIndexOf('/');
   return `${lockRequest.slice(0, slash)}.holdfast/candidate${lockRequest.slice(slash)}`;
 }
 
-/** Whether a key is neither a lock request nor a record. */
+/**
+ * Returns whether a key is for Holdfast's own bookkeeping, rather than a lock request or a record.
+ */
 export function isInternalKey(key: string): boolean {
   return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(epoch|backend-id)$|\0/.test(key);
 }
@@ -71,12 +79,15 @@ export function noteKey(namespace: string, lease: LeaseId, note = ''): Bytes {
   return sessionKey(namespace, lease, `broken/${note}`);
 }
 
-/** The id contains the epoch number, so that any process can recognize a session of an older epoch. */
+/**
+ * Builds a session ID. It includes the epoch number so that any process can recognize a session
+ * from an older epoch.
+ */
 export function formatSessionId(lease: LeaseId, epochNumber: number): SessionId {
   return epochNumber === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${epochNumber}`;
 }
 
-/** The lease is 0 if the id names none. */
+/** Parses a session ID. The lease is 0 if the ID doesn't contain one. */
 export function parseSessionId(id: SessionId): {
   readonly lease: LeaseId;
   readonly epochNumber: number;

@@ -12,14 +12,17 @@ import { formatSessionId, type LockRequestKey, parseLockRequestKey } from './key
 export interface Description extends Partial<Identity> {
   readonly mode: Mode;
   readonly value?: string | undefined;
-  /** That of the session, which finds the note of a forced release there. */
+  /** The session's namespace. A forced release leaves its note there for the session to find. */
   readonly namespace?: string | undefined;
   readonly epochNumber?: number | undefined;
   readonly tokenOffset?: number | undefined;
   readonly generation?: number | undefined;
   readonly slot?: number | undefined;
   readonly sinceMs?: number | undefined;
-  /** Set by every change of the description, because only holders change. Absent if the name was free at once. */
+  /**
+   * When the request acquired the lock. Every rewrite of a description sets this, because only
+   * holders are rewritten. It starts out unset, even if the lock was free.
+   */
   readonly heldSinceMs?: number | undefined;
 }
 
@@ -43,7 +46,7 @@ export function encodeDescription(description: Description): Bytes {
     host: host?.slice(0, IDENTITY_LENGTH_MAX),
     pid,
     namespace: description.namespace || undefined,
-    // The stored name of the field.
+    // The stored format calls this field `epoch`.
     epoch: description.epochNumber || undefined,
     tokenOffset: description.tokenOffset || undefined,
     generation,
@@ -74,7 +77,10 @@ function decodeDescription(bytes: Bytes): Description | undefined {
   };
 }
 
-/** Returns `undefined` for other data. A candidate still lacks its description: see `describeCandidate`. */
+/**
+ * Parses a key and value as a lock request, or returns `undefined` if they're something else. An
+ * election candidate's description is stored separately, so add it with `describeCandidate`.
+ */
 export function parseLockRequest(kv: KeyValue): StoredLockRequest | undefined {
   if (kv.lease === 0n) return undefined;
   const key = text(kv.key);
@@ -88,7 +94,10 @@ export function parseLockRequest(kv: KeyValue): StoredLockRequest | undefined {
   return { name, isCandidate, key, kv, description: { mode: 'exclusive', value } };
 }
 
-/** `kv` is what its `candidateKey` contains. */
+/**
+ * Adds an election candidate's description to its lock request. `kv` is the entry at
+ * `candidateKey`.
+ */
 export function describeCandidate(
   lockRequest: StoredLockRequest,
   kv: KeyValue | undefined,
@@ -99,7 +108,10 @@ export function describeCandidate(
   };
 }
 
-/** Lock requests without a description count as lock requests of the present epoch. */
+/**
+ * Converts a stored lock request to the backend contract's format. A request without a description
+ * is assumed to be from the current epoch.
+ */
 export function toLockRequest({ kv, description }: StoredLockRequest, header: Header): LockRequest {
   const present = header.tokenOffset ?? 0;
   const {
@@ -109,7 +121,8 @@ export function toLockRequest({ kv, description }: StoredLockRequest, header: He
     generation = 0,
     ...shown
   } = description;
-  // An offset never falls, so a higher one was copied from another store.
+  // Token offsets never decrease, so an offset above the current one must have been copied from
+  // another cluster.
   const token = kv.createRevision + Math.min(tokenOffset, present);
   return { ...shown, token, generation, session: formatSessionId(kv.lease, epochNumber) };
 }
@@ -145,7 +158,10 @@ function asCount(field: unknown): number | undefined {
   return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
 }
 
-/** Anyone who can write to a lock can store any number here, and formatting an invalid date throws. */
+/**
+ * Validates a timestamp, because another client could store any number here, and formatting an
+ * invalid date throws.
+ */
 function asTime(field: unknown): number | undefined {
   return typeof field === 'number' && !Number.isNaN(new Date(field).getTime()) ? field : undefined;
 }

@@ -29,7 +29,7 @@ function queuesOf(...entries: Entry[]) {
   });
 }
 
-test('a lock of etcdctl has no value, its election has one, and both are of the present epoch', () => {
+test("etcdctl's locks and elections are read as exclusive requests in the current epoch, and only elections have a value", () => {
   expect(queuesOf(['jobs/7a', ''], ['boss/7a', 'me'])).toEqual([
     {
       name: 'boss',
@@ -44,12 +44,12 @@ test('a lock of etcdctl has no value, its election has one, and both are of the 
   ]);
 });
 
-test('a lock request keeps the token and the session of its epoch', () => {
+test('a lock request from an earlier epoch keeps its original token and session ID', () => {
   const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', epochNumber: 1, tokenOffset: 500 }]);
   expect(queue!.holders).toMatchObject([{ token: 501, session: '7a-1' }]);
 });
 
-test('the value of a candidate is never taken for its description', () => {
+test("a candidate's value is never parsed as its description", () => {
   const value = '{"holdfast":"shared"}';
   const queues = queuesOf(
     ['a/7a-c0', value],
@@ -67,7 +67,7 @@ test("a lock nested under another lock's name has a separate queue", () => {
   ]);
 });
 
-test('a reader waits behind an etcd client', () => {
+test("a shared request waits behind another etcd client's request", () => {
   const [queue] = queuesOf(
     ['a/7a-0', { mode: 'shared' }],
     ['a/7a-1', { mode: 'shared' }],
@@ -77,7 +77,7 @@ test('a reader waits behind an etcd client', () => {
   expect([queue!.holders.length, queue!.waiters.length]).toEqual([2, 2]);
 });
 
-test('a key that does not end with its own lease is no lock request, unless it was moved', () => {
+test("a key only counts as a lock request if it's named after its lease or was moved to another session", () => {
   expect(isLockRequest(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
   expect(isLockRequest(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
   expect(isLockRequest(toKv(['a/7a', '', 0n]))).toBe(false);

@@ -16,7 +16,7 @@ import {
   toLockRequest,
 } from './lock-request.ts';
 
-/** Oldest first. */
+/** Returns the lock requests among these keys, oldest first. */
 export function findLockRequests(kvs: readonly KeyValue[]): StoredLockRequest[] {
   return kvs
     .flatMap((kv) => parseLockRequest(kv) ?? [])
@@ -54,7 +54,10 @@ export function toQueues(lockRequests: readonly StoredLockRequest[], header: Hea
   }).sort((a, b) => compareText(a.name, b.name));
 }
 
-/** The holders of one queue. Permits that have not stored a slot yet get the lowest free ones. */
+/**
+ * Returns a queue's holders. A semaphore permit that hasn't stored its slot yet gets the lowest
+ * free one.
+ */
 export function findHolders(queue: readonly StoredLockRequest[]): StoredLockRequest[] {
   const holders = queue.slice(0, countHolders(queue));
   const slots = freeSlots(holders);
@@ -70,7 +73,9 @@ export function countHolders(queue: readonly StoredLockRequest[]): number {
   return firstWaiter < 0 ? queue.length : firstWaiter;
 }
 
-/** Whether a lock request behind all of these holds the name. */
+/**
+ * Returns whether a request in this mode holds the lock, given the `older` requests ahead of it.
+ */
 export function isFree(mode: Mode, older: readonly StoredLockRequest[]): boolean {
   return countHolders(older) === older.length && fits(mode, older, older.length);
 }
@@ -84,7 +89,10 @@ export function* freeSlots(holders: readonly StoredLockRequest[]): Generator<num
   for (let slot = 0; ; slot++) if (!taken.has(slot)) yield slot;
 }
 
-/** Whether a lock request can hold the name beside the first `holders` of a queue, which all have the same kind of mode. */
+/**
+ * Returns whether a request in this mode can share the lock with the first `holders` requests in a
+ * queue. Those holders must all use the same kind of mode.
+ */
 function fits(mode: Mode, queue: readonly StoredLockRequest[], holders: number): boolean {
   if (holders === 0) return true;
   const first = queue[0]!.description.mode;

@@ -12,15 +12,15 @@ import { type StoredLockRequest, toLockRequest } from './lock-request.ts';
 import { describeCandidates, findHolders, findLockRequests } from './queues.ts';
 import { ignore, inChunks, isOutdated, read, type Txn } from './store.ts';
 
-/** A range with more keys is read in pages. */
+/** We read a range in one request if it has up to this many keys, and in pages otherwise. */
 const WHOLE_KEYS_MAX = 64;
 const PAGE_KEYS = 4_096;
 
 export interface Snapshot {
   readonly header: Header;
-  /** Oldest first. */
+  /** The lock requests, oldest first. */
   readonly lockRequests: readonly StoredLockRequest[];
-  /** The range has many keys, of lock requests or not. */
+  /** Whether the range was too large for one read, counting keys that aren't lock requests. */
   readonly isLong: boolean;
 }
 
@@ -44,7 +44,8 @@ export async function readLockRequests(
       const keys = lockRequests
         .filter(({ isCandidate }) => isCandidate)
         .map(({ key }) => utf8(candidateKey(key)));
-      // A user with rights only for the queue sees candidates as etcd's clients do.
+      // If the user can only read the queue, return candidates without their descriptions, which is
+      // what other etcd clients see.
       const descriptions = await readKeys(txn, keys, revision).catch(ignore('permission-denied'));
       return {
         header,
@@ -57,7 +58,7 @@ export async function readLockRequests(
   }
 }
 
-/** Also finds a holder of an older epoch. */
+/** Finds the lock request behind a hold, even if it's from an older epoch. */
 export async function readHolder(txn: Txn, hold: Hold): Promise<StoredLockRequest | undefined> {
   const { header, lockRequests } = await readQueue(txn, hold.name);
   return findHolders(lockRequests).find((lockRequest) => {
@@ -90,7 +91,7 @@ async function readKeys(txn: Txn, keys: readonly Bytes[], revision: Revision): P
   return kvs;
 }
 
-/** Yields pages of keys without their values. */
+/** Yields pages of keys that might be lock requests, without reading their values. */
 async function* listPossibleLockRequests(
   txn: Txn,
   range: RangeRequest,
@@ -109,8 +110,8 @@ async function* listPossibleLockRequests(
 }
 
 /**
- * Leaves out the keys that are known to have no lease. etcd 3.7 omits leases with `keysOnly`, so a comparison checks
- * whether any key has a lease.
+ * Filters out keys that definitely have no lease. etcd 3.7 doesn't report leases in a `keysOnly`
+ * read, so if none appear, we use a comparison to check whether any of the keys has one.
  */
 async function mayHaveLeases(txn: Txn, kvs: readonly KeyValue[]): Promise<readonly KeyValue[]> {
   const leased = kvs.filter(({ lease }) => lease !== 0n);

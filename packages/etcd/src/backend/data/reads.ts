@@ -28,7 +28,8 @@ export async function readQueues(
 ): Promise<Page<Queue>> {
   const txn = store.reader(signal);
   if ('prefix' in query) {
-    // The keys of `a-b` come before those of `a`, so a page of names is no page of keys.
+    // etcd's key order differs from name order (`a-b/…` sorts before `a/…`), so we can't let etcd
+    // do the paging.
     const isWanted = (name: string): boolean =>
       name.startsWith(query.prefix) && compareText(name, query.after ?? '') > 0;
     const { header, lockRequests } = await readLockRequests(txn, rangeOf(query), isWanted);
@@ -86,7 +87,8 @@ export async function* followRecords(
     Number.POSITIVE_INFINITY,
   );
   const epoch = epochOf(header);
-  // The event of a delete does not show whether the key was a record or a lock request.
+  // Track which keys are records, because a delete event doesn't say whether its key was a record
+  // or a lock request.
   const known = new Set(all.map(({ key }) => key));
   yield { epoch, isWhole: true, records: all, deleted: [] };
   for await (const { events } of store.watch(
@@ -111,7 +113,7 @@ export function epochOf({ epochNumber }: Header): string {
   return String(epochNumber);
 }
 
-/** Reads at one revision, until it has `count` records or more. */
+/** Reads pages from a single revision until it has at least `count` records or runs out of keys. */
 async function listRecords(txn: Txn, range: KeyRange, count: number) {
   let limit = Math.min(count, PAGE_KEYS_MAX);
   let page = await read(txn, { ...range, limit });

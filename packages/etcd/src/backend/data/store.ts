@@ -14,7 +14,7 @@ import type {
 } from '../../kv/transaction.ts';
 import type { WatchBatch, WatchRequest } from '../../kv/watch.ts';
 
-/** Sends a transaction. The caller decides about time limits and retries. */
+/** A function that sends a transaction. Whoever creates it decides on timeouts and retries. */
 export type Txn = (request: TxnRequest) => Promise<TxnResult>;
 
 export interface Found {
@@ -23,9 +23,9 @@ export interface Found {
   readonly more: boolean;
 }
 
-/** etcd accepts 128 operations in a transaction. */
+/** Stays under etcd's default limit of 128 operations per transaction. */
 const KEYS_PER_TXN = 100;
-/** After these errors, a read or a watch succeeds if it starts again from the present. */
+/** The errors that a read or a watch can recover from by starting over at the current revision. */
 const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision']);
 
 export class Store {
@@ -37,12 +37,12 @@ export class Store {
     this.kv = kv;
   }
 
-  /** The newest epoch number that an answer has shown. */
+  /** The highest epoch number that we've seen in a response. */
   get epochNumber(): number {
     return this.#epochNumber ?? 0;
   }
 
-  /** Aborts when a newer epoch shows, and when the store closes. */
+  /** Aborts when a response shows a newer epoch, or when the store closes. */
   get signal(): AbortSignal {
     return this.#epoch.signal;
   }
@@ -58,25 +58,30 @@ export class Store {
 
   async txn(request: TxnRequest, options?: TxnOptions): Promise<TxnResult> {
     this.signal.throwIfAborted();
-    const answer = await this.kv.txn(request, options);
-    this.observe(answer.header);
-    return answer;
+    const response = await this.kv.txn(request, options);
+    this.observe(response.header);
+    return response;
   }
 
-  /** For reads that belong together: it fails if their answers are of different epochs. */
+  /**
+   * Returns a function for a series of related reads. It throws if the epoch changes between them.
+   */
   reader(signal: AbortSignal | undefined): Txn {
     let epochNumber: number | undefined;
     return async (request) => {
-      const answer = await this.txn(request, { signal }).catch((error) =>
+      const response = await this.txn(request, { signal }).catch((error) =>
         Promise.reject(asTransient(error)),
       );
-      epochNumber ??= answer.header.epochNumber;
-      if (answer.header.epochNumber !== epochNumber) throw newEpoch();
-      return answer;
+      epochNumber ??= response.header.epochNumber;
+      if (response.header.epochNumber !== epochNumber) throw newEpoch();
+      return response;
     };
   }
 
-  /** Yields an empty batch when the watch is created, and then the changes within that epoch. It only ends by throwing. */
+  /**
+   * Watches keys within one epoch. Yields an empty batch once the watch is established, and then
+   * each change. The iteration only ends by throwing.
+   */
   async *watch(
     request: WatchRequest,
     epochNumber: number,
@@ -119,8 +124,11 @@ export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): 
   for (let at = 0; at < items.length; at += size) yield items.slice(at, at + size);
 }
 
-/** Whether the same request may succeed later. `epoch-regressed` lasts until an operator fixes it. */
-export function mayPass(error: unknown): boolean {
+/**
+ * Returns whether retrying a request could succeed. That includes `epoch-regressed`, which lasts
+ * until an operator fixes the cluster.
+ */
+export function isRetryable(error: unknown): boolean {
   return isTransient(error) || HoldfastError.is(error, 'epoch-regressed', 'cancelled');
 }
 
@@ -135,7 +143,7 @@ export function asTransient(error: unknown): unknown {
   return new HoldfastError('unavailable', message, { outcome, cause: error });
 }
 
-/** For `catch`: turns the errors with this code into `undefined`. */
+/** Returns a `catch` handler that turns errors with the given code into `undefined`. */
 export function ignore(code: ErrorCode): (error: unknown) => undefined {
   return (error) => {
     if (!HoldfastError.is(error, code)) throw error;

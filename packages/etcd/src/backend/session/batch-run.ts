@@ -7,7 +7,7 @@
 import { HoldfastError } from 'holdfast';
 import { abortError, type Result, withOutcome } from 'holdfast/backend';
 import { onAbort } from 'holdfast/internal';
-import { asTransient, mayPass } from '../data/store.ts';
+import { asTransient, isRetryable } from '../data/store.ts';
 
 interface Caller {
   readonly signal: AbortSignal | undefined;
@@ -16,8 +16,8 @@ interface Caller {
 }
 
 export class BatchRun {
-  /** Counts the requests that have failed with an unknown outcome. They may still arrive. */
-  unanswered = 0;
+  /** How many writes have failed with an unknown outcome. Any of them could still reach etcd. */
+  writesInDoubt = 0;
   /** Counts the writes that may have been applied. */
   #writes = 0;
   #callers: Caller[] = [];
@@ -29,7 +29,10 @@ export class BatchRun {
     return this.#writes > 0;
   }
 
-  /** One call of `apply`. */
+  /**
+   * Waits for the batch's results on behalf of one `apply` call, and resumes the batch if it's
+   * paused.
+   */
   async join(signal: AbortSignal | undefined): Promise<readonly Result[]> {
     if (this.#results) return this.#results;
     let stopListening: (() => void) | undefined;
@@ -46,7 +49,10 @@ export class BatchRun {
     }
   }
 
-  /** Sends one request at a time. Throws only errors that a repetition would not overcome. */
+  /**
+   * Sends one of the batch's requests, and sends it again if the batch is paused and then resumed.
+   * Only throws errors that a retry wouldn't fix.
+   */
   async send<T>(
     request: (signal?: AbortSignal) => Promise<T>,
     effect: 'read' | 'write',
@@ -69,14 +75,16 @@ export class BatchRun {
         const isGivenUp = callers !== this.#callers;
         const isRejected = !isGivenUp && HoldfastError.from(error).outcome === 'rejected';
         if (isRejected) this.#writes -= writes;
-        if (!isGivenUp && !mayPass(error)) throw error;
-        if (!isRejected) this.unanswered += writes;
+        if (!isGivenUp && !isRetryable(error)) throw error;
+        if (!isRejected) this.writesInDoubt += writes;
         if (!isGivenUp) this.pause(asTransient(error));
       }
     }
   }
 
-  /** An answer has shown that the last write changed nothing. */
+  /**
+   * Stops counting the last write as possibly applied, because its response showed that it wasn't.
+   */
   discountWrite(): void {
     this.#writes--;
   }
@@ -86,12 +94,15 @@ export class BatchRun {
     for (const { resolve } of this.#callers.splice(0)) resolve(results);
   }
 
-  /** Fails the calls that wait. */
+  /** Pauses the batch, and rejects the `apply` calls that are waiting for it. */
   pause(error: unknown): void {
     this.#dismiss(this.#callers, error);
   }
 
-  /** The request in flight may be lost, so it is sent again for the callers that remain. */
+  /**
+   * Rejects these callers and abandons the request in flight. That request may be lost, so `send`
+   * retries it for any callers that remain.
+   */
   #dismiss(callers: readonly Caller[], error: unknown): void {
     for (const { reject } of callers)
       reject(withOutcome(error, this.mayHaveWritten ? 'unknown' : 'rejected'));

@@ -1,3 +1,5 @@
+/** Tests how many concurrent operations the backend accepts in one batch. */
+
 import { expect, test, vi } from 'vitest';
 import { connect, type LockClient } from '../../../../holdfast/src/client/client.ts';
 import { createFakeKv } from '../../../test/kv/fake-kv.ts';
@@ -6,9 +8,9 @@ import { etcdBackend } from '../backend.ts';
 test.each<[string, number, (locks: LockClient, at: number) => Promise<unknown>]>([
   ['locks', 40, (locks, at) => locks.withLock(`l${at}`, () => {})],
   ['permits', 16, (locks, at) => locks.semaphore(`s${at}`, 3).run(() => {})],
-  ['tries', 16, (locks, at) => locks.tryWithLock(`l${at}`, () => {})],
-  ['lock requests on one name', 17, (locks) => locks.withLock('one', () => {})],
-])('of 40 %s, the first batch has %d', async (_, length, call) => {
+  ['non-waiting requests', 16, (locks, at) => locks.tryWithLock(`l${at}`, () => {})],
+  ['requests for the same lock', 17, (locks) => locks.withLock('one', () => {})],
+])('with 40 concurrent %s, the first batch holds %d of them', async (_, length, call) => {
   await using backend = etcdBackend(createFakeKv());
   const apply = vi.spyOn(backend, 'apply');
   await using locks = await connect(backend);

@@ -11,10 +11,13 @@ import { planOperation } from './operations.ts';
 import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';
 
-/** A batch that takes longer than the TTL costs the client its session. */
+/**
+ * The most operations in a batch that may each need their own round trip. We limit them because a
+ * client loses its session if a batch takes longer than the TTL.
+ */
 const SEPARATE_OPERATIONS_MAX = 16;
 
-/** Limits the operations that may need requests of their own. */
+/** Returns how many of these operations fit in one batch without needing too many round trips. */
 export function batchLength(operations: readonly Operation[]): number {
   const touched = new Set<string>();
   let separate = 0;
@@ -32,7 +35,7 @@ export function batchLength(operations: readonly Operation[]): number {
   return operations.length;
 }
 
-/** The operations of one transaction. */
+/** Collects the operations that can share one transaction. */
 class Group {
   readonly plans: Plan[] = [];
   readonly size = new TxnSize();
@@ -40,8 +43,11 @@ class Group {
   readonly #keys = new Set<string>();
   #hasTry = false;
 
-  /** Releases on one name do not affect each other, nor do writes that check its holder. */
-  admits(operation: Operation, names: readonly string[]): boolean {
+  /**
+   * Returns whether an operation can join this transaction. Two operations can only use the same
+   * lock if both are releases or both are writes, because those don't affect each other.
+   */
+  canAdd(operation: Operation, names: readonly string[]): boolean {
     const { type } = operation;
     // A non-waiting request may need a second transaction, and releases and writes must not
     // overtake it.
@@ -75,7 +81,7 @@ export async function applyBatch(
   };
   for (const operation of operations) {
     const names = namesOf(session, operation);
-    if (!group.admits(operation, names)) await flush();
+    if (!group.canAdd(operation, names)) await flush();
     const plan = planOperation(session, operation);
     if (typeof plan === 'function') {
       await flush();
@@ -98,12 +104,12 @@ async function commitPlans(session: Session, plans: readonly Plan[]): Promise<Re
   try {
     outcomes = await session.sequence.commit(plans);
   } catch (error) {
-    const refusal = toRejection(error);
+    const rejection = toRejection(error);
     if (plans.length === 1) {
       plans[0]!.cancel?.();
-      return [refusal];
+      return [rejection];
     }
-    // The store does not say which of them it refuses.
+    // etcd doesn't say which operation it rejected, so retry each one separately.
     for (const plan of plans) results.push(...(await commitPlans(session, [plan])));
     return results;
   }

@@ -13,11 +13,14 @@ import { foundIn, inChunks, read, type Txn } from '../data/store.ts';
 import { hasEnded, type Place } from './own-lock-requests.ts';
 import type { Session } from './session.ts';
 
-/** Handles the notes that exist, and returns the revision of the read. Errors: `session-lost`. */
+/**
+ * Processes any existing forced-release notes, and returns the revision that it read. Throws
+ * `session-lost` if the session has ended.
+ */
 export async function readNotes(session: Session, txn: Txn): Promise<Revision> {
-  const { key, hasBegun } = session.sequence;
+  const { key, hasStarted } = session.sequence;
   const { header, succeeded, results } = await txn({
-    compare: hasBegun ? [{ key, target: 'version', result: '>', value: 0 }] : [],
+    compare: hasStarted ? [{ key, target: 'version', result: '>', value: 0 }] : [],
     success: [{ type: 'range', ...prefixRange(noteKey(session.namespace, session.lease)) }],
   });
   if (!succeeded) throw sessionEnded(session.id);
@@ -25,7 +28,10 @@ export async function readNotes(session: Session, txn: Txn): Promise<Revision> {
   return header.revision;
 }
 
-/** Handles the notes after a revision. It only ends by throwing: `session-lost` as soon as the lease has ended. */
+/**
+ * Processes forced-release notes that are written after `revision`. It only ends by throwing, and
+ * throws `session-lost` as soon as the session's lease is gone.
+ */
 export async function watchNotes(
   session: Session,
   revision: Revision,
@@ -64,7 +70,10 @@ export async function detectEndedLockRequests(session: Session): Promise<void> {
   }
 }
 
-/** Ends places whose keys are gone, with their notes if they have any. Errors: `session-lost` if that is the reason. */
+/**
+ * Marks lock requests as ended after their keys have disappeared, including the forced-release note
+ * if there is one. Throws `session-lost` if the whole session is gone.
+ */
 export async function explainLoss(
   session: Session,
   txn: Txn,
@@ -79,6 +88,6 @@ function takeNote({ lockRequests, sendOnce }: Session, { key, value }: KeyValue)
   if (typeof name === 'string' && typeof revision === 'number' && typeof note === 'string') {
     lockRequests.markEnded({ name, revision, note });
   }
-  // If this fails, the note ends with the session.
+  // It's fine if this delete fails, because the note is deleted with the session's lease.
   sendOnce({ success: [{ type: 'delete', key }] }).catch(() => {});
 }

@@ -22,7 +22,10 @@ import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } f
 /** How many times a non-waiting request rereads its queues after a key is added concurrently. */
 const RACES_MAX = 8;
 
-/** An exclusive try first assumes that no key has the prefix of its queues, which saves a read. */
+/**
+ * Plans a lock request. An exclusive, non-waiting request first assumes that its queues are empty,
+ * which saves a read when they are.
+ */
 export function planLockRequest(
   session: Session,
   operation: RequestOperation,
@@ -141,7 +144,10 @@ async function finishJoin(
   return { type: 'busy' };
 }
 
-/** The lock request exists now, so an error must not become a refusal. The waiter deals with it. */
+/**
+ * Takes the lock, or starts waiting in the background. The lock request is already stored, so an
+ * error here must not be reported as a rejection. The background waiter retries instead.
+ */
 async function takeTurnOrWait(
   session: Session,
   place: Place,

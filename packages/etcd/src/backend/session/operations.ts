@@ -28,7 +28,10 @@ const DONE: Result = { type: 'done' };
 const NOT_HELD: Result = { type: 'not-held' };
 const CONFLICT: Result = { type: 'conflict' };
 
-/** Returns a function for an operation that must read first. It runs alone, and starts again if what it read has changed. */
+/**
+ * Returns a plan for an operation, or a function if the operation has to read first. That function
+ * runs by itself, and starts over if the data it read changes.
+ */
 export function planOperation(
   session: Session,
   operation: Operation,
@@ -49,7 +52,10 @@ export function planOperation(
   }
 }
 
-/** Returns `undefined` unless all holds are lock requests of this session, whose keys it knows. */
+/**
+ * Plans a write that doesn't need a read first. Returns `undefined` if the write depends on a lock
+ * that this session doesn't hold, because we don't know that lock's key.
+ */
 function planWrite(session: Session, operation: WriteOperation): Plan | undefined {
   const areHeld: Compare[] = [];
   for (const hold of operation.holds) {
@@ -93,7 +99,8 @@ function writeStep(
   areHeld: readonly Compare[],
 ): Step {
   const areExpected = expect.map(({ key, version }): Compare => {
-    // No record of this epoch has such a version, and no revision is below 0.
+    // This version is from before the current token offset, so no record can match it. Use a
+    // comparison that always fails.
     if (version > 0 && version <= tokenOffset)
       return { key: utf8(key), target: 'mod', result: '<', value: 0 };
     return unchanged({ key: utf8(key), modRevision: version === 0 ? 0 : version - tokenOffset });
@@ -105,7 +112,10 @@ function writeStep(
   return { compare: [...areHeld, ...areExpected], success };
 }
 
-/** A hold never comes back. If it is there after a write has failed, the reason was a version. */
+/**
+ * Checks whether a write's locks are still held. A lost hold never comes back, so if they are, the
+ * write must have failed because of a version conflict.
+ */
 async function areStillTrue(session: Session, compare: readonly Compare[]): Promise<boolean> {
   return compare.length === 0 || (await session.read({ compare })).succeeded;
 }
@@ -129,7 +139,10 @@ async function proclaim(session: Session, id: LockRequestId, value: string): Pro
   }
 }
 
-/** The lock request keeps its key, and so its place and token. Only its lease and description change. */
+/**
+ * Moves a held lock to this session. The request keeps its key, and therefore its place in the
+ * queue and its token. Only its lease and description change.
+ */
 async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Result> {
   const { lockRequests, lease, namespace, by, epochNumber } = session;
   for (;;) {
@@ -157,7 +170,8 @@ async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Re
       if (!isMoved) lockRequests.remove(id, false);
     }
     if (!isMoved) continue;
-    // This session may have had the lock request before, without noticing that it left.
+    // If this session held the same request before and never noticed losing it, clear that old
+    // entry.
     lockRequests.markLost(lockRequests.find(hold.name, createRevision));
     former?.lockRequests.markLost(formerPlace);
     lockRequests.markStored(place, createRevision);
@@ -167,7 +181,8 @@ async function move(session: Session, id: LockRequestId, hold: Hold): Promise<Re
 }
 
 async function breakHold(session: Session, hold: Hold, note: string): Promise<Result> {
-  // A note is attached to the lease of the holder, which needs more rights than the delete.
+  // The note is a put on the holder's lease, which can fail even when the delete would succeed. In
+  // that case, we retry without the note.
   for (let hasNote = note !== ''; ;) {
     const holder = await readHolder(session.read, hold);
     if (!holder) return NOT_HELD;
@@ -176,7 +191,7 @@ async function breakHold(session: Session, hold: Hold, note: string): Promise<Re
     const writes: PlainOperation[] = [{ type: 'delete', key }];
     if (holder.isCandidate) writes.push({ type: 'delete', key: utf8(candidateKey(holder.key)) });
     if (hasNote) {
-      // One revision may create lock requests on several names.
+      // Include a checksum of the key, because one revision can create requests for several locks.
       const where = noteKey(
         holder.description.namespace ?? session.namespace,
         lease,
@@ -187,14 +202,16 @@ async function breakHold(session: Session, hold: Hold, note: string): Promise<Re
     try {
       if (await change(session, holder, writes)) return DONE;
     } catch (error) {
-      const isNoteRefused = HoldfastError.is(error, 'no-space', 'lease-not-found');
-      if (!hasNote || !isNoteRefused) throw error;
+      const isNoteRejected = HoldfastError.is(error, 'no-space', 'lease-not-found');
+      if (!hasNote || !isNoteRejected) throw error;
       hasNote = false;
     }
   }
 }
 
-/** Returns false if the lock request has changed since it was read. */
+/**
+ * Applies `success` if a lock request hasn't changed since it was read, and returns whether it did.
+ */
 async function change(
   { sequence }: Session,
   { kv }: StoredLockRequest,
@@ -204,7 +221,10 @@ async function change(
   return outcome!.succeeded;
 }
 
-/** A holder of an older epoch may have been replaced in the part that was lost. */
+/**
+ * Finds a holder, but only in the current epoch. An older holder may have been replaced in the
+ * history that a restore lost.
+ */
 async function readLiveHolder(
   { read, epochNumber }: Session,
   hold: Hold,
@@ -213,7 +233,10 @@ async function readLiveHolder(
   return (holder?.description.epochNumber ?? epochNumber) === epochNumber ? holder : undefined;
 }
 
-/** Rewriting a permit must not store its slot before those of older permits. */
+/**
+ * Reads a holder that we're about to rewrite. Rewriting a semaphore permit stores its slot, so we
+ * first store any missing slots in its queue, oldest first.
+ */
 async function readForRewrite(
   session: Session,
   hold: Hold,

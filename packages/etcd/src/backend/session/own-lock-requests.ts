@@ -9,24 +9,33 @@ import type { LeaseId, Revision } from '../../kv/transaction.ts';
 import { candidateKey, lockRequestKey } from '../data/keys.ts';
 import type { Description } from '../data/lock-request.ts';
 
-/** A lock request in one of its queues. */
+/** A lock request's place in one queue. A request for several locks has one place for each. */
 export interface Place {
   readonly id: LockRequestId;
   readonly name: string;
   readonly key: Bytes;
-  /** Only a candidate has its description under another key. */
+  /**
+   * The key that holds an election candidate's description. Other requests store theirs in `key`.
+   */
   readonly candidateKey?: Bytes | undefined;
   readonly description: Description;
-  /** When the key was created; 0 until the store has answered. */
+  /** The revision that created the key, or 0 until etcd has responded. */
   revision: Revision;
-  /** Absent while it waits. */
+  /**
+   * Whether the request holds the lock or has ended. It's `undefined` while the request is waiting.
+   */
   notice?: Notice | undefined;
   waiting?: AbortController | undefined;
-  /** The news of an end may overtake the answer that tells the revision. */
+  /**
+   * End events that arrived before we knew this request's revision. They're rechecked once we do.
+   */
   earlyEnds?: readonly End[] | undefined;
 }
 
-/** A lock request has left its session. A note of a forced release contains this as JSON. */
+/**
+ * Reports that a lock request was removed from its session. A forced-release note stores this as
+ * JSON.
+ */
 export interface End {
   readonly name: string;
   readonly revision: Revision;
@@ -35,12 +44,18 @@ export interface End {
 
 interface OwnLockRequest {
   readonly places: readonly Place[];
-  /** The number in its keys. Absent if it was moved here. */
+  /**
+   * The number at the end of the request's keys. It's unset if the request came from another
+   * session.
+   */
   readonly number?: number;
   readonly isSpare?: boolean;
 }
 
-/** With fewer places of its own in a queue, a session leaves it to the store to find the newest lock request. */
+/**
+ * Once a session has this many requests in one queue, its new waiters line up behind its own newest
+ * one instead of asking etcd for the queue's newest keys.
+ */
 const CROWD_PLACES_MIN = 64;
 
 export class OwnLockRequests {
@@ -69,7 +84,7 @@ export class OwnLockRequests {
     return this.#lockRequests.get(id)?.places ?? [];
   }
 
-  /** The place with this revision, unless it has ended. */
+  /** Finds the place that was created at `revision`, unless it has ended. */
   find(name: string, revision: Revision): Place | undefined {
     for (const place of this.#byName.get(name) ?? []) {
       if (place.revision === revision && !hasEnded(place)) return place;
@@ -77,7 +92,10 @@ export class OwnLockRequests {
     return undefined;
   }
 
-  /** The newest of many places in one queue, if it still waits. */
+  /**
+   * Returns this session's newest place in a queue, but only if it's still waiting and the session
+   * has at least `CROWD_PLACES_MIN` places there.
+   */
   findEndOfCrowd(name: string): Place | undefined {
     const place = this.#newestByName.get(name);
     const isWaiting = place && place.revision > 0 && !place.notice;
@@ -111,7 +129,10 @@ export class OwnLockRequests {
     }
   }
 
-  /** Unless its keys are known to be gone, they may belong to another session now, and are never used again. */
+  /**
+   * Removes a lock request. Its keys are only reused if `areKeysGone`, because otherwise they could
+   * belong to another session now.
+   */
   remove(id: LockRequestId, areKeysGone: boolean): void {
     const { places = [], number, isSpare } = this.#lockRequests.get(id) ?? {};
     this.#lockRequests.delete(id);
@@ -143,7 +164,9 @@ export class OwnLockRequests {
     else this.#tell(place, { id: place.id, name, state: 'ended', note });
   }
 
-  /** Ends a place without a note, unless it has ended or was released. */
+  /**
+   * Marks a place as ended without a note. Does nothing if it has already ended or been released.
+   */
   markLost(place: Place | undefined): void {
     if (place && this.find(place.name, place.revision) === place) this.markEnded(place);
   }

@@ -1,3 +1,5 @@
+/** Runs a session's batches in order, and streams notices about its lock requests. */
+
 import { type Batch, Mailbox, type Notice, type Result, sessionEnded } from 'holdfast/backend';
 import { linkAbort } from 'holdfast/internal';
 import { ignore } from '../data/store.ts';
@@ -51,7 +53,10 @@ export class SessionRunner {
     }
   }
 
-  /** Never fails: the next renewal checks again. */
+  /**
+   * Checks that the session's lock requests still exist. Errors are ignored, because the next
+   * renewal checks again.
+   */
   async checkLockRequests(): Promise<void> {
     if (this.#isChecking) return;
     this.#isChecking = true;
@@ -65,7 +70,7 @@ export class SessionRunner {
     this.#isApplying = true;
     try {
       const results = await applyBatch(session, operations);
-      // Only a write shows that the lease still exists.
+      // A write would have proved that the lease still exists. Without one, we have to ask.
       if (!run.mayHaveWritten) await run.send((signal) => this.#ensureLease(signal), 'read');
       this.#isApplying = false;
       run.finish(results);
@@ -77,8 +82,9 @@ export class SessionRunner {
   async #followNotes(signal: AbortSignal): Promise<void> {
     const { session } = this;
     if (session.lease === 0n) return;
-    if (!session.sequence.hasBegun) await this.#ensureLease(signal);
-    // The lock requests of a user without session permission are refused, with a better message.
+    if (!session.sequence.hasStarted) await this.#ensureLease(signal);
+    // Ignore a permission error here. The user's lock requests will fail too, with a clearer
+    // message.
     const revision = await readNotes(session, session.sendOnce).catch(ignore('permission-denied'));
     if (revision !== undefined) await watchNotes(session, revision, signal);
   }

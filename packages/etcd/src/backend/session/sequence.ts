@@ -36,7 +36,7 @@ import type { Store, Txn } from '../data/store.ts';
 import { type Found, foundIn, ignore, read } from '../data/store.ts';
 import type { BatchRun } from './batch-run.ts';
 
-/** The atomic part of a transaction that belongs to one operation. */
+/** One operation's share of a transaction. Its writes only run if all of its comparisons pass. */
 export interface Step {
   readonly compare: readonly Compare[];
   readonly success: readonly PlainOperation[];
@@ -50,29 +50,34 @@ export interface Step {
 export interface Outcome {
   readonly succeeded: boolean;
   readonly revision: Revision;
-  /** Absent if the first answer was lost. */
+  /**
+   * The results of the step's operations. They're unavailable if the original response was lost.
+   */
   readonly results?: readonly OperationResult[] | undefined;
 }
 
 /** An operation that can share a transaction with others. */
 export interface Plan extends Step {
   finish(outcome: Outcome): Result | Promise<Result>;
-  /** Called instead of `finish` if the store refuses the step. */
+  /** Called instead of `finish` if etcd rejects the step. */
   cancel?(): void;
 }
 
-/** The value of the sequence key after a transaction that only used up its number. */
+/** The value that we write to the sequence key to use up a number without applying any steps. */
 const SKIPPED = EMPTY;
 /** Leaves room for the operations that the sequence and the epoch check add to a transaction. */
 const RESERVED_OPERATIONS = 10;
 
-/** Counts steps against the limits of one transaction. etcd adds up the longest list of each level. */
+/**
+ * Tracks whether steps fit in one transaction. etcd counts operations by adding up the longest list
+ * at each level of nesting.
+ */
 export class TxnSize {
   #operations = RESERVED_OPERATIONS;
   #longestStep = 0;
   #sizeBytes = 0;
 
-  /** Returns whether all steps so far fit. */
+  /** Adds a step, and returns whether all the steps so far still fit. */
   add(
     step: Step,
     { operationsMax, requestBytesMax, skipsNestedPermissions }: Capabilities,
@@ -88,7 +93,7 @@ export class TxnSize {
   }
 }
 
-/** The part of a session through which its sequence reaches the store. */
+/** The parts of a session that its sequence needs in order to send transactions. */
 interface Sender {
   readonly id: SessionId;
   readonly lease: LeaseId;
@@ -105,7 +110,10 @@ export class Sequence {
   readonly #lease: LeaseId;
   readonly #readBack: RangeOperation;
   #version = 0;
-  /** Tells transactions apart that were made for the same version, because a full store could not raise it. */
+  /**
+   * A counter that we store in the sequence key. It tells apart two transactions that use the same
+   * version, which happens when etcd is too full to increment it.
+   */
   #serial = 0;
 
   constructor(session: Sender) {
@@ -115,15 +123,20 @@ export class Sequence {
     this.#readBack = { type: 'range', ...prefixRange(this.key) };
   }
 
-  /** Whether the key exists for as long as the session does. */
-  get hasBegun(): boolean {
+  /**
+   * Whether the sequence key has been created. From then on, it exists as long as the session does.
+   */
+  get hasStarted(): boolean {
     return this.#version > 0;
   }
 
-  /** The steps must not depend on each other. After an error other than `session-lost`, none of them is ever applied. */
+  /**
+   * Applies steps in one transaction, so they must not depend on each other. If this throws
+   * anything but `session-lost`, none of the steps was applied, and none ever will be.
+   */
   async commit(steps: readonly Step[]): Promise<readonly Outcome[]> {
     try {
-      return await (this.#lease === 0n ? this.#refuseWithoutLease() : this.#commitNumbered(steps));
+      return await (this.#lease === 0n ? this.#rejectWithoutLease() : this.#commitNumbered(steps));
     } catch (error) {
       const onlyDeletes =
         steps.length === 1 && steps[0]!.success.every(({ type }) => type === 'delete');
@@ -136,25 +149,26 @@ export class Sequence {
     const { run } = this.#session;
     for (;;) {
       const serial = utf8(String(++this.#serial));
-      const { unanswered } = run;
-      let answer: Outcome[] | Found;
+      const { writesInDoubt } = run;
+      let response: Outcome[] | Found;
       try {
-        answer = await (steps.length === 1
+        response = await (steps.length === 1
           ? this.#sendFlat(steps[0]!, serial)
           : this.#sendNested(steps, serial));
       } catch (error) {
-        return await this.#settleRefusal(steps, serial, {
+        return await this.#settleRejection(steps, serial, {
           error,
-          mayArrive: run.unanswered > unanswered,
+          mayArrive: run.writesInDoubt > writesInDoubt,
         });
       }
-      if (Array.isArray(answer)) {
+      if (Array.isArray(response)) {
         this.#version++;
-        return answer;
+        return response;
       }
-      // The key of an ended session is gone.
-      if (answer.kvs.length === 0) run.discountWrite();
-      const outcomes = this.#recall(steps, serial, answer);
+      // If the sequence key is missing, the session has ended, so this write didn't change
+      // anything.
+      if (response.kvs.length === 0) run.discountWrite();
+      const outcomes = this.#recall(steps, serial, response);
       if (outcomes) return outcomes;
     }
   }
@@ -191,7 +205,10 @@ export class Sequence {
     });
   }
 
-  /** If etcd may skip permission checks for nested steps, lists their keys in a branch that never runs. */
+  /**
+   * Sends a transaction with nested steps. Some etcd releases skip permission checks for those, so
+   * for a restricted user we also list their keys in a top-level branch that never runs.
+   */
   async #writeAuthorized(request: NestedTransaction, steps: readonly Step[]): Promise<TxnResult> {
     const { write, store } = this.#session;
     if (!store.kv.capabilities.skipsNestedPermissions) return await write(request);
@@ -208,10 +225,12 @@ export class Sequence {
   }
 
   /**
-   * A refusal does not show that nothing happens: an earlier copy may have arrived, or may still arrive, and etcd applies
-   * the write that fills it. So this uses up the number, and reads which transaction got it.
+   * Finds out whether a transaction that returned an error was applied anyway. An earlier copy may
+   * have arrived or may still be in flight, and etcd applies the write that fills it up even though
+   * it returns an error. So we try to use up the sequence number, and then read which transaction
+   * got it.
    */
-  async #settleRefusal(
+  async #settleRejection(
     steps: readonly Step[],
     serial: Bytes,
     { error, mayArrive }: { readonly error: unknown; readonly mayArrive: boolean },
@@ -219,22 +238,25 @@ export class Sequence {
     const session = this.#session;
     if (isFatal(error)) throw error;
     const isUnknown = HoldfastError.from(error).outcome === 'unknown';
-    // This changes nothing that a caller can see, so it does not count as a write.
-    await session.read(this.#numbered([], SKIPPED)).catch((refusal) => {
-      if (HoldfastError.is(refusal, 'lease-not-found')) throw sessionEnded(session.id);
+    // Send this as a read, because using up a number doesn't change anything that a caller can see.
+    await session.read(this.#numbered([], SKIPPED)).catch((rejection) => {
+      if (HoldfastError.is(rejection, 'lease-not-found')) throw sessionEnded(session.id);
     });
-    const found = await read(session.read, this.#readBack).catch((refusal) => {
-      throw mayArrive || isUnknown || isFatal(refusal) ? sessionEnded(session.id) : error;
+    const found = await read(session.read, this.#readBack).catch((rejection) => {
+      throw mayArrive || isUnknown || isFatal(rejection) ? sessionEnded(session.id) : error;
     });
     const isStillOpen = (found.kvs[0]?.version ?? 0) === this.#version;
-    const isUnanswered = mayArrive || (isUnknown && !HoldfastError.is(error, 'no-space'));
-    if (isStillOpen && isUnanswered) throw sessionEnded(session.id);
+    const isInDoubt = mayArrive || (isUnknown && !HoldfastError.is(error, 'no-space'));
+    if (isStillOpen && isInDoubt) throw sessionEnded(session.id);
     const outcomes = isStillOpen ? undefined : this.#recall(steps, serial, found);
     if (!outcomes) throw error;
     return outcomes;
   }
 
-  /** Finds out what has happened with the present number. Returns `undefined` if it was skipped. */
+  /**
+   * Recovers the steps' outcomes from the sequence key and its receipts. Returns `undefined` if the
+   * current number was used up without applying them.
+   */
   #recall(
     steps: readonly Step[],
     serial: Bytes,
@@ -266,8 +288,9 @@ export class Sequence {
     const value = (await read(session.read)).header.revision + 1;
     const areOld = success.map(({ key }): Compare => ({ key, target: 'mod', result: '<', value }));
     const request: TxnRequest = { compare: [...compare, ...areOld], success };
-    const { unanswered } = session.run;
-    const isInDoubt = (): boolean => session.run.unanswered > unanswered && !isOutcomeOptional;
+    const { writesInDoubt } = session.run;
+    const isInDoubt = (): boolean =>
+      session.run.writesInDoubt > writesInDoubt && !isOutcomeOptional;
     const { header, succeeded } = await session.write(request).catch((error) => {
       throw isInDoubt() ? sessionEnded(session.id) : error;
     });
@@ -276,8 +299,11 @@ export class Sequence {
     return { succeeded, revision: header.revision };
   }
 
-  /** The store was full when the session began. Once it has room, the session ends, so that the client opens a real one. */
-  async #refuseWithoutLease(): Promise<never> {
+  /**
+   * Fails a write for a session that has no lease because etcd was full when it opened. If etcd has
+   * room now, this ends the session so that the client opens a new one with a lease.
+   */
+  async #rejectWithoutLease(): Promise<never> {
     const {
       id,
       run,
@@ -311,7 +337,7 @@ export class Sequence {
   }
 }
 
-/** Whether an error ends the session, and is not the refusal of one operation. */
+/** Returns whether an error ends the whole session, rather than just rejecting one operation. */
 export function isFatal(error: unknown): boolean {
   return !HoldfastError.is(error) || error.code === 'session-lost' || error.code === 'closed';
 }

@@ -28,16 +28,16 @@ export interface Time {
 
 export interface SessionInit extends SessionRequest {
   readonly id: SessionId;
-  /** 0 if the store was too full to grant one. */
+  /** The session's lease, or 0 if etcd was too full to grant one. */
   readonly lease: LeaseId;
   readonly header: Header;
   readonly store: Store;
   readonly time: Time;
-  /** The live sessions of the backend. A session removes itself. */
+  /** The backend's live sessions. A session removes itself from this map when it ends. */
   readonly sessions: Map<SessionId, { readonly session: Session }>;
 }
 
-/** A request outside of a batch is given up after this time. */
+/** The longest timeout for a request that isn't part of a batch. */
 const RESPONSE_MS_MAX = 5_000;
 
 export class Session {
@@ -51,10 +51,10 @@ export class Session {
   readonly time: Time;
   readonly lockRequests: OwnLockRequests;
   readonly sequence: Sequence;
-  /** The progress of the last batch. */
+  /** The progress of the session's latest batch. */
   run: BatchRun = new BatchRun();
   readonly #sessions: Map<SessionId, { readonly session: Session }>;
-  readonly #answerMsMax: number;
+  readonly #responseMsMax: number;
   #lost: HoldfastError | undefined;
 
   constructor(init: SessionInit) {
@@ -69,23 +69,23 @@ export class Session {
     this.lockRequests = new OwnLockRequests(init.lease);
     this.sequence = new Sequence(this);
     this.#sessions = init.sessions;
-    this.#answerMsMax = Math.min(RESPONSE_MS_MAX, init.ttlMs / 2);
+    this.#responseMsMax = Math.min(RESPONSE_MS_MAX, init.ttlMs / 2);
   }
 
-  /** Sends a request of the present batch that may apply its operations. */
+  /** Sends a write for the current batch. */
   readonly write: Txn = (request) => this.run.send((signal) => this.#txn(request, signal), 'write');
 
-  /** Sends any other request of the present batch. */
+  /** Sends a request for the current batch that doesn't apply any of the batch's operations. */
   readonly read: Txn = (request) => this.run.send((signal) => this.#txn(request, signal), 'read');
 
-  /** Sends a request that belongs to no batch. */
+  /** Sends a request outside of any batch, with a timeout and no retries. */
   readonly sendOnce: Txn = async (request) => {
-    const answer = await waitAtMost(this.time.clock, this.#answerMsMax, this.#txn(request));
-    if (!answer)
+    const response = await waitAtMost(this.time.clock, this.#responseMsMax, this.#txn(request));
+    if (!response)
       throw new HoldfastError('unavailable', "etcd didn't respond in time.", {
         outcome: 'unknown',
       });
-    return answer;
+    return response;
   };
 
   describe(mode: Mode, value: string | undefined): Description {
@@ -113,7 +113,7 @@ export class Session {
     return place?.notice && (place.description.generation ?? 0) === generation ? place : undefined;
   }
 
-  /** Another session of the same backend. */
+  /** Finds another session that this backend opened. */
   sibling(id: SessionId): Session | undefined {
     return this.#sessions.get(id)?.session;
   }
@@ -123,7 +123,10 @@ export class Session {
     if (this.store.epochNumber > this.epochNumber) throw sessionEnded(this.id);
   }
 
-  /** Stops all work for the session. Its lease stays, so that its holders stop first. */
+  /**
+   * Stops all work for this session. It doesn't revoke the lease, because the holders have to stop
+   * before anyone else gets their locks.
+   */
   lose(error: unknown = sessionEnded(this.id)): void {
     this.#lost ??= withOutcome(this.explain(error), 'rejected');
     this.#sessions.delete(this.id);
@@ -132,7 +135,7 @@ export class Session {
     for (const mailbox of this.lockRequests.followers) mailbox.fail(this.#lost);
   }
 
-  /** Returns the error that the client should get for a failure of the store. */
+  /** Converts an error from etcd into the error that the client should see. */
   explain(error: unknown): HoldfastError {
     const hasEnded =
       this.store.epochNumber > this.epochNumber || HoldfastError.is(error, 'lease-not-found');
@@ -142,13 +145,13 @@ export class Session {
   async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
     this.ensureLive();
     const readInEpoch = attachesLease(request) ? this.epochNumber : undefined;
-    const answer = await this.store.txn(request, { signal, readInEpoch }).catch((error) => {
+    const response = await this.store.txn(request, { signal, readInEpoch }).catch((error) => {
       throw readInEpoch !== undefined && HoldfastError.is(error, 'compacted')
         ? sessionEnded(this.id)
         : error;
     });
-    if (answer.header.epochNumber !== this.epochNumber)
+    if (response.header.epochNumber !== this.epochNumber)
       throw withOutcome(sessionEnded(this.id), 'unknown');
-    return answer;
+    return response;
   }
 }

@@ -39,20 +39,29 @@ import {
   lacksSlot,
 } from '../data/queues.ts';
 import { readQueue } from '../data/read-lock-requests.ts';
-import { type Found, inChunks, mayPass, read, type Txn } from '../data/store.ts';
+import { type Found, inChunks, isRetryable, read, type Txn } from '../data/store.ts';
 import { explainLoss } from './ended-lock-requests.ts';
 import type { Place } from './own-lock-requests.ts';
 import type { Session } from './session.ts';
 
-/** The lock request to wait for is nearly always among this many of the newest keys. */
+/**
+ * How many of a queue's newest keys to read. The request that a waiter has to watch is nearly
+ * always among them.
+ */
 const NEWEST_KEYS = 4;
 
-/** The lock requests before a place at one revision, oldest first: all of them, or as many of the newest as decide its turn. */
+/**
+ * The lock requests that are ahead of a waiter as of `revision`, oldest first. Unless `isWhole`, it
+ * only has enough of the newest ones to tell whether the waiter holds the lock.
+ */
 export interface Ahead {
   readonly revision: Revision;
   readonly lockRequests: readonly StoredLockRequest[];
   readonly isWhole: boolean;
-  /** Unknown lock requests may stand between these and the place, so the queue must be read when these are gone. */
+  /**
+   * Whether other requests could be queued between these and the waiter. If so, the waiter has to
+   * read the queue once these are gone.
+   */
   readonly hasGap?: boolean;
 }
 
@@ -62,7 +71,10 @@ export function newestKeys({ name, description: { mode } }: Place): RangeOperati
   return { type: 'range', key, end, newestFirst: true, limit };
 }
 
-/** Interprets the answer to `newestKeys`. Returns `undefined` if more of the queue must be read. */
+/**
+ * Finds the requests ahead of a waiter in the response to `newestKeys`. Returns `undefined` if we
+ * need to read more of the queue.
+ */
 export function findAhead(
   place: Place,
   revision: Revision,
@@ -74,7 +86,10 @@ export function findAhead(
     : undefined;
 }
 
-/** What an exclusive place knows without a read if `previous` was waiting when it joined. */
+/**
+ * Queues an exclusive request behind `previous` without reading from etcd. `previous` must be from
+ * the same session, and must have still been waiting when this request joined.
+ */
 export function behindOwn(place: Place, previous: Place, lease: LeaseId): Ahead {
   const { name, key, revision, description } = previous;
   const kv = {
@@ -94,7 +109,9 @@ export function behindOwn(place: Place, previous: Place, lease: LeaseId): Ahead 
   };
 }
 
-/** Gives the place its notice, or returns the lock requests for which it must wait. */
+/**
+ * Confirms a request if it's now entitled to the lock. Otherwise, returns the requests ahead of it.
+ */
 export async function takeTurn(
   session: Session,
   place: Place,
@@ -116,7 +133,7 @@ export async function takeTurn(
   }
 }
 
-/** Runs in the background until the place has a notice, or is released. */
+/** Waits in the background until a request holds the lock, is lost, or is released. */
 export async function waitForTurn(
   session: Session,
   place: Place,
@@ -132,8 +149,9 @@ export async function waitForTurn(
       failures = 0;
     } catch (error) {
       if (signal.aborted) return;
-      // A permit must store its slot, so it waits until a full store has room.
-      if (!mayPass(error) && !HoldfastError.is(error, 'no-space')) return session.lose(error);
+      // Retry `no-space` too, because a semaphore permit can't be granted until it has stored its
+      // slot.
+      if (!isRetryable(error) && !HoldfastError.is(error, 'no-space')) return session.lose(error);
       known = undefined;
       await backoff(session.time, failures++, undefined, signal).catch(() => {});
     }
@@ -206,8 +224,8 @@ function isConfirmed({ description }: StoredLockRequest): boolean {
 }
 
 /**
- * Doesn't need a sequence number, because it only updates a description that hasn't changed since
- * it was created.
+ * Marks a request as the holder by writing a timestamp to its description. This write doesn't need
+ * a sequence number, because it only applies if the description has never been changed.
  */
 async function confirm(
   session: Session,
@@ -229,17 +247,20 @@ async function confirm(
     createdAt(key, revision),
     unchanged({ key: put.key, modRevision: revision }),
   ];
-  const answer = await txn({ compare, success: [put] }).catch((error) => {
+  const response = await txn({ compare, success: [put] }).catch((error) => {
     if (slot !== undefined || !HoldfastError.is(error, 'no-space')) throw error;
   });
-  if (answer?.succeeded) return lockRequests.markHeld(place, slot);
+  if (response?.succeeded) return lockRequests.markHeld(place, slot);
   const [kv] = (await read(txn, { key })).kvs;
   if (kv?.createRevision !== revision || kv.lease !== lease)
     await explainLoss(session, txn, [place]);
   else lockRequests.markHeld(place, parseLockRequest(kv)?.description.slot);
 }
 
-/** Waits until the turn may have come. Returns the lock requests that are ahead then, if they are known without a read. */
+/**
+ * Waits until a request might hold the lock. Returns the requests that are now ahead of it, or
+ * `undefined` if the caller has to read the queue to find out.
+ */
 async function waitForProgress(
   session: Session,
   place: Place,
@@ -249,7 +270,7 @@ async function waitForProgress(
   const { lockRequests, revision } = ahead;
   const { mode } = place.description;
   if (typeof mode === 'object') {
-    // Any holder can free a permit, so the first waiter watches them all.
+    // Any holder can free a permit, so a semaphore's first waiter watches all of them.
     const watched =
       countHolders(lockRequests) === lockRequests.length ? lockRequests : lockRequests.slice(-1);
     for await (const _ of watchLockRequests(session, { lockRequests: watched, revision }, signal))
@@ -276,7 +297,9 @@ async function waitForProgress(
   return isOldest && !ahead.hasGap ? { revision, lockRequests: [], isWhole: true } : undefined;
 }
 
-/** Yields the changes of lock requests of one queue since a revision. */
+/**
+ * Yields each change to the given lock requests after `revision`. They must all be in one queue.
+ */
 async function* watchLockRequests(
   { store, epochNumber, sendOnce }: Session,
   { lockRequests, revision }: Omit<Ahead, 'isWhole'>,
@@ -287,7 +310,8 @@ async function* watchLockRequests(
     lockRequests.length === 1 ? { key: newest.kv.key } : queueRange(newest.name);
   const keys = new Set(lockRequests.map(({ key }) => key));
   let isNew = true;
-  // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
+  // etcd only services a watch that starts in the past every 100 ms. To avoid that delay, we watch
+  // from the current revision and use a read to catch anything we missed.
   for await (const { header, events } of store.watch(range, epochNumber, signal)) {
     if (isNew && header.revision > revision) {
       const { kvs } = await read(sendOnce, {

@@ -23,7 +23,7 @@ describe.each([
     failure: [read, read],
   });
 
-  /** Returns the answer for the caller, and the number of keys that the transaction has written. */
+  /** Runs a transaction with an epoch check. Returns its response and how many keys it wrote. */
   async function run(txn: TxnRequest, knownNumber: string) {
     const kv = createFakeKv({ operationsMax: OPERATIONS_MAX });
     onTestFinished(() => kv.close());
@@ -35,17 +35,17 @@ describe.each([
       value: utf8(knownNumber),
     };
     const guarded = compareEpoch(txn, epochNumber, OPERATIONS_MAX);
-    const answer = guarded.unwrap(await kv.txn(guarded.request));
-    return { answer, written: (await readKeys(kv, { key })).length };
+    const response = guarded.unwrap(await kv.txn(guarded.request));
+    return { response, written: (await readKeys(kv, { key })).length };
   }
 
-  test('answers as the transaction itself while the epoch number is the same', async () => {
+  test("returns the original transaction's results if the epoch number hasn't changed", async () => {
     expect(await run(request(0), '2')).toMatchObject({
-      answer: { header: { revision: 3 }, succeeded: true, results: [{ type: 'put' }] },
+      response: { header: { revision: 3 }, succeeded: true, results: [{ type: 'put' }] },
       written: 1,
     });
     expect(await run(request(1), '2')).toMatchObject({
-      answer: { succeeded: false, results: [{ type: 'range' }, { type: 'range' }] },
+      response: { succeeded: false, results: [{ type: 'range' }, { type: 'range' }] },
       written: 0,
     });
   });
@@ -53,7 +53,7 @@ describe.each([
   test('runs neither branch after the epoch number was raised, and returns the new number', async () => {
     for (const version of [0, 1]) {
       const writing: TxnRequest = { ...request(version), failure: [{ type: 'put', key }] };
-      const raised = { answer: { raisedEpoch: { value: utf8('2') } }, written: 0 };
+      const raised = { response: { raisedEpoch: { value: utf8('2') } }, written: 0 };
       expect(await run(writing, '1')).toMatchObject(raised);
     }
   });

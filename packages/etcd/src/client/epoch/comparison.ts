@@ -22,7 +22,10 @@ import type {
 } from '../../kv/transaction.ts';
 import { countLongestPath } from '../../kv/txn-contents.ts';
 
-/** The result of a request that failed because the epoch number was raised, with the current value of its key. */
+/**
+ * The result of a request that failed because the epoch number was raised. It includes the epoch
+ * key's current value.
+ */
 export interface EpochRaised {
   readonly raisedEpoch: KeyValue | undefined;
 }
@@ -31,13 +34,13 @@ const READ_EPOCH: RangeOperation = { type: 'range', key: EPOCH_KEY };
 
 export interface GuardedTxn {
   readonly request: TxnRequest;
-  /** The answer to the caller's own request. */
-  unwrap(answer: TxnResult): TxnResult | EpochRaised;
+  /** Extracts the result of the original request from etcd's response. */
+  unwrap(response: TxnResult): TxnResult | EpochRaised;
 }
 
 /**
- * Adds the comparison of the epoch number. The server limits the operations of all levels together. A request that is
- * close to the limit is nested as a whole, which costs only one operation.
+ * Adds the epoch check to a transaction. etcd's operation limit counts every level of nesting, so
+ * if a request is close to that limit, we nest all of it, which only costs one extra operation.
  */
 export function compareEpoch(
   request: TxnRequest,
@@ -60,12 +63,12 @@ function guardFlat(
   } as const;
   return {
     request: { compare: [...compare, epochNumber], success, failure: [otherwise] },
-    unwrap: (answer) => {
-      if (answer.succeeded) return answer;
-      const inner = answer.results[0];
+    unwrap: (response) => {
+      if (response.succeeded) return response;
+      const inner = response.results[0];
       if (inner?.type !== 'txn') throw new Error('expected the result of a nested transaction');
       if (!inner.succeeded) return { raisedEpoch: epochIn(inner.results[0]) };
-      return { header: answer.header, succeeded: false, results: inner.results };
+      return { header: response.header, succeeded: false, results: inner.results };
     },
   };
 }
@@ -91,7 +94,7 @@ export function withEpoch(request: TxnRequest): TxnRequest {
   return { compare, success: [...success, READ_EPOCH], failure: [...failure, READ_EPOCH] };
 }
 
-/** The key of the epoch number in the answer to `READ_EPOCH`. */
+/** Extracts the epoch key and its value from the result of `READ_EPOCH`. */
 export function epochIn(result: OperationResult | undefined): EpochRaised['raisedEpoch'] {
   return result?.type === 'range' ? result.kvs[0] : undefined;
 }

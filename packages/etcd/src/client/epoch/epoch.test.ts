@@ -1,3 +1,5 @@
+/** Tests how the client detects a restored or replaced cluster from response headers. */
+
 import { expect, it } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { Epoch } from './epoch.ts';
@@ -7,7 +9,7 @@ const headerAt = (revision: number, clusterId = 1n) => ({
   revision,
 });
 
-it('an answer to a request from before the accepted restore does not refuse the epoch again', () => {
+it("a late response from before an accepted restore doesn't report that restore again", () => {
   const epoch = new Epoch();
   epoch.confirm(headerAt(8), epoch.begin());
   const [first, second] = [epoch.begin(), epoch.begin()];
@@ -21,7 +23,7 @@ it('an answer to a request from before the accepted restore does not refuse the 
   );
 });
 
-it('after another cluster has answered, the known one is accepted only if it has not gone back', () => {
+it("after a different cluster responds, the original is only accepted if its revision hasn't decreased", () => {
   const epoch = new Epoch();
   const confirm = (revision: number, clusterId?: bigint) =>
     epoch.confirm(headerAt(revision, clusterId), epoch.begin());

@@ -20,17 +20,17 @@ import type { Compare, Header, KeyValue, Revision } from '../../kv/transaction.t
 import { revisionOf } from '../grpc/convert.ts';
 import type { ResponseHeader } from '../grpc/messages.ts';
 
-/** The state of the client when it sent a request. */
+/** What the client knew when it sent a request. */
 export interface RequestStart {
-  /** The newest revision that it had seen. */
+  /** The newest revision that the client had seen. */
   readonly seen: Revision;
-  /** The number of restored epochs that it had accepted. */
+  /** How many restores the client had accepted. */
   readonly accepted: number;
-  /** The newest epoch number that it had seen. */
+  /** The highest epoch number that the client had seen. */
   readonly epochNumber: number;
 }
 
-/** The value of the key of the epoch number. */
+/** The stored value of the key that holds the epoch number. */
 export type StoredEpoch = Pick<KeyValue, 'value' | 'modRevision'>;
 
 export function decodeEpoch(kv: StoredEpoch | undefined): {
@@ -48,9 +48,9 @@ export class Epoch {
   #tokenOffset = 0;
   #highestToken: Token = 0;
   #storedEpoch: Bytes | undefined;
-  /** Set when the revision of the known cluster has decreased. Only a higher epoch number clears it. */
+  /** Set when the cluster's revision has gone backward. Only a higher epoch number clears it. */
   #regressed: HoldfastError | undefined;
-  /** Set while the answers come from another cluster. */
+  /** Set while responses are coming from a different cluster than the one we first connected to. */
   #replaced: HoldfastError | undefined;
   #accepted = 0;
 
@@ -67,17 +67,23 @@ export class Epoch {
     return this.#regressed ?? this.#replaced;
   }
 
-  /** The lowest number with which a restored epoch is accepted; 0 if there was no restore. */
+  /**
+   * The lowest epoch number that lets this client continue after a restore, or 0 if it hasn't seen
+   * one.
+   */
   get numberWanted(): number {
     return this.regressed ? this.#epochNumber + 1 : 0;
   }
 
-  /** Call before a request is sent. */
+  /** Records what the client knows before it sends a request. Pass the result to `confirm`. */
   begin(): RequestStart {
     return { seen: this.#seen, accepted: this.#accepted, epochNumber: this.#epochNumber };
   }
 
-  /** Converts and checks the header of a linearizable answer to a request that was sent at `start`. */
+  /**
+   * Converts a linearizable response's header, and throws `epoch-regressed` if it shows a restore.
+   * `start` is what `begin` returned before the request was sent.
+   */
   confirm(header: ResponseHeader | undefined, start: RequestStart): Header {
     const own = this.header(header);
     // We accepted a new epoch while this request was in flight. Skip the checks, because either
@@ -98,19 +104,23 @@ export class Epoch {
     } else {
       this.#replaced = undefined;
     }
-    // This request was sent, so it may have been applied. Later ones are refused before they are sent.
+    // This request was already sent, so it may have been applied. Later requests are rejected
+    // before they're sent.
     if (this.regressed) throw withOutcome(this.regressed, 'unknown');
     if (own.revision > this.#seen) this.#seen = own.revision;
     this.#highestToken = Math.max(this.#highestToken, tokenAt(own, own.revision));
     return own;
   }
 
-  /** Converts the header of a watch or a renewal. It may come from a lagging member, so it isn't checked. */
+  /**
+   * Converts the header of a watch or renewal response. We don't check it for a restore, because it
+   * can come from a lagging member.
+   */
   header(header: ResponseHeader | undefined): Header {
     return this.headerAt(revisionOf(header));
   }
 
-  /** Adds the stored epoch number and offset to a revision of etcd. */
+  /** Builds a header from an etcd revision, plus the current epoch number and token offset. */
   headerAt(revision: Revision): Header {
     const epochNumber = this.#epochNumber;
     return this.#tokenOffset
@@ -118,7 +128,7 @@ export class Epoch {
       : { revision, epochNumber };
   }
 
-  /** Sets the epoch number and the token offset from the current value of their key. */
+  /** Updates the epoch number and token offset from the epoch key's current value. */
   adoptEpoch(kv: StoredEpoch | undefined): void {
     this.#storedEpoch = kv?.value;
     const { epochNumber, tokenOffset } = decodeEpoch(kv);
@@ -128,8 +138,8 @@ export class Epoch {
   }
 
   /**
-   * A comparison that fails if the epoch number was raised since this client read it. It compares the value, because
-   * the key's revision may repeat after a restore.
+   * Returns a comparison that fails if the epoch number was raised since this client read it. It
+   * compares the epoch key's value, because revisions can repeat after a restore.
    */
   epochUnchanged(): Compare {
     const value = this.#storedEpoch;
@@ -137,7 +147,7 @@ export class Epoch {
     return { key: EPOCH_KEY, target: 'mod', result: '=', value: 0 };
   }
 
-  /** Accepts the current epoch after its number was raised. */
+  /** Lets calls continue after a restore, once the epoch number has been raised. */
   accept(header: ResponseHeader | undefined): void {
     this.#regressed = undefined;
     this.#replaced = undefined;

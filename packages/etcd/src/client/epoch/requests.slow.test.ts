@@ -101,7 +101,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     newest.ensureHeld();
   });
 
-  it('a grant that fails by its own comparison is distinguished from one that met a higher epoch number', async () => {
+  it('a lock request retries if the epoch number was raised, but not if its own comparison failed', async () => {
     const { port } = await server();
     const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
@@ -118,7 +118,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect([second.succeeded, second.results[0]?.type]).toEqual([false, 'range']);
   });
 
-  it('a store that was reset is refused until the epoch number is raised above', async () => {
+  it('a client rejects a cluster that lost its data until the epoch number is raised', async () => {
     const etcd = await server();
     const kv = await kvAt(etcd.port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
@@ -130,7 +130,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     onTestFinished(() => reset.stop());
     const regressed = { code: 'epoch-regressed' };
     await expect(readKeys(kv, 'x')).rejects.toMatchObject(regressed);
-    // Calls stay refused, even after the revision has caught up.
+    // Calls keep failing even after the cluster's revision has caught up.
     const fresh = await kvAt(reset.port);
     for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
     await expect(grant(kv, id)).rejects.toMatchObject(regressed);
@@ -138,11 +138,11 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await kv.raiseEpoch(1);
     const lease = await kv.grantLease({ ttlMs: 60_000 });
     expect(await grant(kv, lease.id)).toBeGreaterThan(before);
-    // A client that had seen nothing notices it with its next grant.
+    // A client that connected after the reset picks up the new epoch with its next grant.
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
 
-  it('after a restore, the epoch number moves above the restored one and all clients read again', async () => {
+  it("after a restore, the epoch number exceeds the restored one and every client's watch fails", async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
     await (await kvAt(etcd.port)).raiseEpoch(1);
@@ -180,18 +180,18 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
   });
 
-  it('a watch that has seen lost revisions accepts an epoch number that another call adopts meanwhile', async () => {
+  it("a resuming watch doesn't report a restore if a concurrent call has just adopted the new epoch", async () => {
     const { port } = await server();
     using readLatestHeader = vi.spyOn(EpochRequests.prototype, 'readLatestHeader');
     const kv = await kvAt(port);
     const requests = readLatestHeader.mock.contexts[0] as EpochRequests;
     await (await kvAt(port)).raiseEpoch(1);
-    // As `Watches` does when it resumes.
+    // The second call is the one that `Watches` makes when it resumes after seeing revision 1,000.
     await Promise.all([requests.readLatestHeader(), requests.readLatestHeader(1_000)]);
     expect((await kv.txn({})).header.epochNumber).toBe(1);
   });
 
-  it('a transaction runs again in a new epoch, in which its revisions may be those of other values', async () => {
+  it('a transaction is retried if a new epoch starts after it has read', async () => {
     const { port } = await server();
     const [locks, operator] = [await clientAt(port), await kvAt(port)];
     let runs = 0;
@@ -228,7 +228,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a client that has not noticed the new epoch yet cannot renew an owned lock of the old one', async () => {
+  it("a client can't renew an owned lock from an old epoch, even before it notices the new one", async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.acquire('other');
@@ -239,7 +239,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect((await second.inspect('a')).holder).toMatchObject({ generation: 1 });
   });
 
-  it('a call that waits outlives a restore', async () => {
+  it('acquire succeeds in the new epoch after the cluster is restored', async () => {
     const [one, restored] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
@@ -252,7 +252,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect((await client.acquire('a', { waitTimeout: '20s' })).session.epoch).toBe('1');
   });
 
-  it('raising the epoch number while a candidate waits ends the term, and later terms have higher tokens', async () => {
+  it("raising the epoch number ends a leader's term, and later leaders get higher tokens", async () => {
     const { port } = await server();
     const [a, b] = await Promise.all(
       ['a', 'b'].map((holder) => clientAt(port, { holder, ttl: '3s' })),
@@ -263,13 +263,13 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await (await kvAt(port)).raiseEpoch(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);
-    // This holds for a client that has written nothing since, too.
+    // The former leader sees the new token too, even though it hasn't written in the new epoch.
     expect((await a!.election('e').leader())?.token).toBe(second.token);
     await second.resign();
     expect((await a!.election('e').campaign()).token).toBeGreaterThan(second.token);
   });
 
-  it('another cluster behind the same address is refused, until the first one answers again', async () => {
+  it('a client rejects a different cluster at the same address, and recovers when the original is back', async () => {
     const [one, other] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
@@ -279,17 +279,17 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await kv.txn({ success: [{ type: 'put', key: utf8('x') }] });
     proxy.target = other.port;
     proxy.cut();
-    const failure = await eventually(() => readKeys(kv, 'x'));
+    const failure = await findError(() => readKeys(kv, 'x'));
     expect(failure).toMatchObject({ code: 'epoch-regressed' });
     expect(String(failure)).toContain('A different cluster');
     proxy.target = one.port;
     proxy.cut();
-    await answered(() => readKeys(kv, 'x'), ['unavailable', 'epoch-regressed']);
+    await retryOn(() => readKeys(kv, 'x'), ['unavailable', 'epoch-regressed']);
   });
 });
 
-/** The first answer after the connection was cut. */
-async function answered<T>(call: () => Promise<T>, errors: readonly string[]): Promise<T> {
+/** Retries a call until it succeeds, as long as it fails with one of the given error codes. */
+async function retryOn<T>(call: () => Promise<T>, errors: readonly string[]): Promise<T> {
   for (;;) {
     try {
       return await call();
@@ -300,8 +300,8 @@ async function answered<T>(call: () => Promise<T>, errors: readonly string[]): P
   }
 }
 
-/** The first error that does not come from the broken connection. */
-async function eventually(call: () => Promise<unknown>): Promise<unknown> {
+/** Repeats a call until it throws something other than `unavailable`, and returns that error. */
+async function findError(call: () => Promise<unknown>): Promise<unknown> {
   for (let i = 0; i < 20; i++) {
     const error = await call().then(
       () => undefined,

@@ -32,7 +32,7 @@ export class EpochRequests {
   #isChecking = false;
 
   /**
-   * `onReplaced` is called when the epoch may have been replaced, so that earlier revisions are
+   * `onReplaced` is called when a new epoch may have started, which makes earlier revisions
    * meaningless.
    */
   constructor(channel: Channel, epoch: Epoch, clock: Clock, onReplaced: () => void) {
@@ -43,8 +43,8 @@ export class EpochRequests {
   }
 
   /**
-   * Reads the newest revision and the current epoch number. Fails with `epoch-regressed` if the revision is below `seen`, until
-   * the epoch number is raised.
+   * Reads the newest revision and the current epoch number. Throws `epoch-regressed` if the
+   * revision is below `seen`, unless the epoch number has been raised since.
    */
   async readLatestHeader(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
     const epoch = this.#epoch;
@@ -67,8 +67,8 @@ export class EpochRequests {
   }
 
   /**
-   * Checks in the background whether calls may continue (`Epoch`). They are refused until then. Switches
-   * to the next member, because the wrong epoch may be limited to the current member.
+   * Checks in the background whether calls can resume after a suspected restore. It switches to the
+   * next member first, because the current member may be the only one with the wrong data.
    */
   recheck(): void {
     if (this.#isChecking) return;
@@ -82,13 +82,13 @@ export class EpochRequests {
   }
 
   /**
-   * Raises the epoch number and the tokens to at least these values. After a restore, they also
-   * exceed everything that this client has seen.
+   * Raises the epoch number to at least `epochNumber`, and later tokens to more than `above`. After
+   * a restore, both also exceed anything that this client has seen.
    */
   async raise(epochNumber: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
     checkEpochNumber(epochNumber);
     checkAdvance(above);
-    // Notices a restore that no earlier call has noticed.
+    // Read the header first, to detect a restore that no earlier call noticed.
     await this.readLatestHeader().catch(() => {});
     const wanted = Math.max(epochNumber, this.#epoch.numberWanted);
     checkEpochNumber(wanted);
@@ -101,9 +101,9 @@ export class EpochRequests {
     request: (epochNumber: Compare) => Promise<T | EpochRaised>,
   ): Promise<T> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-      const answer = await request(this.#epoch.epochUnchanged());
-      if (!('raisedEpoch' in answer)) return answer;
-      this.#adopt(answer.raisedEpoch);
+      const response = await request(this.#epoch.epochUnchanged());
+      if (!('raisedEpoch' in response)) return response;
+      this.#adopt(response.raisedEpoch);
     }
     throw new HoldfastError(
       'conflict',
@@ -111,7 +111,7 @@ export class EpochRequests {
     );
   }
 
-  /** Sends a transaction that only reads. The header of the answer has the current epoch number. */
+  /** Sends a read-only transaction, and reads the current epoch number along with it. */
   async sendRead(
     request: TxnRequest,
     send: (request: TxnRequest) => Promise<TxnResult>,
@@ -139,7 +139,8 @@ export class EpochRequests {
       const newest = tokenAt(stored, revisionOf(found.header));
       if (stored.epochNumber >= wanted && newest >= above)
         return this.#raised(found.header, found.stored);
-      // The offset changes only with the epoch number, so that all tokens of a session have the same one.
+      // Always raise the epoch number when the offset changes, so that all of a session's tokens
+      // use the same offset.
       const epochNumber = Math.max(wanted, stored.epochNumber + 1);
       const next = Math.max(newest, above, tokenByClock(this.#clock.wall()));
       const value = utf8(`${epochNumber} ${stored.tokenOffset + next - newest}`);
@@ -171,7 +172,10 @@ export class EpochRequests {
     this.#onReplaced();
   }
 
-  /** Adopts the stored epoch number. If it is higher, another client has raised it, probably after a restore. */
+  /**
+   * Adopts the stored epoch number. If it's higher than ours, another client raised it, probably
+   * after a restore.
+   */
   #adopt(kv: StoredEpoch | undefined): void {
     const { epochNumber } = this.#epoch;
     this.#epoch.adoptEpoch(kv);

@@ -1,3 +1,5 @@
+/** Tests how gRPC statuses map to error codes and outcomes. */
+
 import { status } from '@grpc/grpc-js';
 import { expect, test } from 'vitest';
 import { toError, toWatchError } from './errors.ts';

@@ -11,7 +11,7 @@ import { type ErrorCode, HoldfastError } from 'holdfast';
 /** Whether a call can change data. */
 export type CallEffect = 'read' | 'write';
 
-/** The errors with which etcd rejects a request without applying it. */
+/** The errors that etcd returns when it rejects a request without applying it. */
 const REJECTIONS: ReadonlyMap<string, ErrorCode> = new Map<string, ErrorCode>([
   ['etcdserver: key is not provided', 'invalid-argument'],
   ['etcdserver: key not found', 'invalid-argument'],
@@ -43,7 +43,10 @@ const NO_SPACE = 'etcdserver: mvcc: database space exceeded';
 /** A request that's far over the size limit is rejected by gRPC before it reaches etcd. */
 const TOO_LARGE = 'grpc: received message larger than max';
 
-/** Any other status counts as `unavailable`, so the channel tries another member. */
+/**
+ * Error codes by gRPC status. Any other status is `unavailable`, so the channel tries another
+ * member.
+ */
 const BY_STATUS: Partial<Record<status, ErrorCode>> = {
   [status.DEADLINE_EXCEEDED]: 'deadline-exceeded',
   [status.PERMISSION_DENIED]: 'permission-denied',
@@ -51,7 +54,10 @@ const BY_STATUS: Partial<Record<status, ErrorCode>> = {
   [status.DATA_LOSS]: 'corrupt',
 };
 
-/** `isSentWrite` is false for reads, and for calls that never reached a connection. */
+/**
+ * Converts a gRPC status to an error. `isSentWrite` is false for reads, and for writes that never
+ * reached a connection.
+ */
 export function toError(
   { code, details }: Pick<StatusObject, 'code' | 'details'>,
   isSentWrite: boolean,
@@ -65,7 +71,9 @@ export function toError(
   return new HoldfastError(errorCode, message, { outcome: isSentWrite ? 'unknown' : 'rejected' });
 }
 
-/** Converts the reason why etcd canceled a watch. Newer releases put a status before the text. */
+/**
+ * Converts etcd's reason for canceling a watch to an error. Newer releases prefix it with a status.
+ */
 export function toWatchError(reason: string): HoldfastError {
   const details = reason.replace(/^rpc error: .* desc = /, '') || 'etcd canceled the watch';
   return toError({ code: status.UNAVAILABLE, details }, false);

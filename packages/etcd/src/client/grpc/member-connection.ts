@@ -40,7 +40,7 @@ export interface UnaryOptions {
 
 export interface StreamListener<Response> {
   onMessage(response: Response): void;
-  /** Called once, however the stream ended. */
+  /** Called exactly once, no matter how the stream ends. */
   onEnd(error: HoldfastError): void;
 }
 
@@ -174,7 +174,8 @@ export class MemberConnection {
         fail(HoldfastError.from(error));
       }
     });
-    // `status` reports every error too. It can overtake buffered messages, so we wait for `end`.
+    // Ignore `error` events, because `status` reports every error too. It can arrive before
+    // buffered messages, so we also wait for `end`.
     stream.on('error', () => {});
     stream.on('status', (ending: StatusObject) => {
       const end = (): void => fail(this.#explain(ending, call, false));
@@ -221,7 +222,7 @@ export class MemberConnection {
     return { credentials };
   }
 
-  /** Returns false if the call had already ended. */
+  /** Unregisters a call. Returns false if it had already ended. */
   #end(call: OpenCall): boolean {
     if (!this.#calls.delete(call)) return false;
     call.cancelConnectTimeout?.();

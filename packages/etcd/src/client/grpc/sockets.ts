@@ -4,7 +4,8 @@
  * `close()`.
  *
  * This needs two hooks that grpc-js marks as experimental: a resolver and a secure connector.
- * That's why `package.json` only accepts patch releases, and `process-exit.slow.test.ts` covers both.
+ * That's why `package.json` only accepts patch releases, and `process-exit.slow.test.ts` covers
+ * both.
  */
 import { once } from 'node:events';
 import { isIP, type Socket } from 'node:net';

@@ -64,7 +64,7 @@ describe.skipIf(!installed('etcd', 'openssl'))(
       expect(health.clock).toBeDefined();
     });
 
-    test('each mistake gets an error that says how to fix it', async () => {
+    test('each TLS misconfiguration gets an error that says how to fix it', async () => {
       await using plain = await startEtcd();
       const otherName = { ...IMPATIENT, tls: { servername: 'other.example' } };
       await Promise.all([
@@ -85,7 +85,7 @@ describe.skipIf(!installed('etcd', 'openssl'))(
       ]);
     });
 
-    test('a new connection uses a rotated certificate, once its key is there too', async () => {
+    test('a new connection uses a rotated certificate once its key has been replaced too', async () => {
       const install = (extension: string, issuer: Authority): void =>
         copyFileSync(fileOf(`c1.${extension}`, issuer), fileOf(`own.${extension}`));
       install('pem', stranger);

@@ -30,7 +30,7 @@ import { Probe } from './etcd/probe.ts';
 
 const CLIENTS = 8;
 const TTL_MS = 2_000;
-/** Stops a holder for longer than its lease. */
+/** How long to pause a holder. It's longer than the lease, so the holder loses its lock. */
 const PAUSE_MS = 4_000;
 const BACK_MS_MAX = 3_000;
 const LONG_ROUNDS = 30;
@@ -105,7 +105,7 @@ async function prepare(context: Context): Promise<Setup> {
   return { context, network, servers, members, workers, kv, probe, consumers, from, backMs };
 }
 
-/** Injects a fault and returns how to undo it. */
+/** Injects a fault, and returns when it happened and a function that undoes it. */
 type FaultInjector = (
   setup: Setup,
 ) => Promise<{ readonly faultAt: number; readonly undo: () => unknown }>;
@@ -117,7 +117,7 @@ async function injectFault(setup: Setup, name: string, inject: FaultInjector): P
   const before = await members.leader();
   const { faultAt, undo } = await inject(setup);
   const acknowledgedBefore = workers.tally.acknowledged.length;
-  // A fault of a follower causes no election. The time then counts from the fault.
+  // A follower's failure doesn't cause an election, so in that case we measure from the fault.
   const electing = members
     .leader(before.term, 6_000)
     .then(() => performance.now())
@@ -158,8 +158,8 @@ const stopLeader: FaultInjector = async ({ members, servers }) => {
 };
 
 /**
- * Cuts a member off from everything (`wire`), or only from the other members (`peers`), so
- * that clients can still reach it.
+ * The partitions to test. Each cuts a member off from everything (`wire`), or only from the other
+ * members (`peers`) so that clients can still reach it.
  */
 const PARTITIONS: readonly { readonly name: string; readonly run: FaultInjector }[] = [
   { name: 'leader', run: partition(true, 'wire') },
@@ -180,16 +180,14 @@ function partition(leading: boolean, how: Cut): FaultInjector {
   };
 }
 
-/**
- * Pauses a holder separately from the faults, so that the pause does not count as a slow election.
- */
+/** Pauses a holder between faults, so that the pause isn't mistaken for a slow election. */
 async function pauseHolder({ workers }: Setup): Promise<void> {
   workers.pauseHolder(PAUSE_MS);
   await pause(PAUSE_MS);
   await waitForProgress(workers);
 }
 
-/** Waits until the clients make progress, so that every fault hits them while they work. */
+/** Waits until the clients are making progress, so that every fault hits them under load. */
 async function waitForProgress(workers: WorkerPool): Promise<void> {
   const wanted = workers.tally.acknowledged.length + 10;
   for (let i = 0; i < 400 && workers.tally.acknowledged.length < wanted; i++) await pause(25);
@@ -202,7 +200,7 @@ async function nextLockAt(workers: WorkerPool, acknowledgedBefore: number): Prom
 }
 
 /**
- * Compares the acknowledged writes and the events of the watches with the contents of the cluster.
+ * Checks the acknowledged writes and the watch events against the cluster's actual contents.
  * `etcdctl` provides the expected history.
  */
 async function verify(setup: Setup, rounds: number): Promise<Report> {
@@ -248,7 +246,7 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
       'members cut off': setup.network ? rounds : 'skipped: needs root for network namespaces',
       'holders stopped past their lease': tally.pauses,
       'writes accepted': tally.accepted,
-      'stale writes refused': tally.refused,
+      'stale writes rejected': tally.refused,
       'stale writes accepted': tally.staleAccepted,
       'updates lost': lost.guarded,
       'writes acknowledged': acknowledged.length,

@@ -25,7 +25,7 @@ type Increment = (side: number, round: number) => Promise<void>;
 
 interface Outcome {
   readonly total: number;
-  /** Handovers from one side to the other. */
+  /** How many times the lock passed between `etcdctl` and our client. */
   readonly turns: number;
 }
 
@@ -57,9 +57,9 @@ export const experiment: Experiment = {
       results: {
         increments: TOTAL,
         'counted under the lock': locked.total,
-        'lock: handovers between the two': locked.turns,
+        'lock: handoffs between the two': locked.turns,
         'counted under the election': elected.total,
-        'election: handovers between the two': elected.turns,
+        'election: handoffs between the two': elected.turns,
         'leaders of etcdctl that we did not see': contest.leadersUnseen,
       },
       control: { broke, 'counted without either': free.total },
@@ -92,9 +92,7 @@ class Contest {
     const holders = readFileSync(this.#log, 'utf8').trim().split('\n');
     const total = Number(readFileSync(this.#number, 'utf8'));
     const turns = holders.filter((one, i) => i > 0 && one !== holders[i - 1]).length;
-    this.#context.log(
-      `${name}: ${holders.length} increments, ${total} counted, ${turns} handovers`,
-    );
+    this.#context.log(`${name}: ${holders.length} increments, ${total} counted, ${turns} handoffs`);
     return { total, turns };
   }
 
@@ -108,8 +106,8 @@ class Contest {
   }
 
   /**
-   * `etcdctl elect` leads until it is interrupted. Meanwhile this process increments the number on
-   * its behalf.
+   * Returns an increment that runs while `etcdctl elect` is the leader. That command can't run a
+   * script, so this process increments the number for it and then interrupts it.
    */
   theirElect(client: LockClient): Increment {
     return async (side, round) => {
@@ -153,7 +151,7 @@ class Contest {
     );
   }
 
-  /** The increment as a shell script. */
+  /** Returns a shell command that increments the number. */
   #script(): readonly string[] {
     const script = 'n=$(cat "$0"); sleep 0.004; printf %s $((n + 1)) > "$0"; echo etcdctl >> "$1"';
     return ['sh', '-c', script, this.#number, this.#log];

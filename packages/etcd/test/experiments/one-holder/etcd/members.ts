@@ -18,8 +18,7 @@ export class Members {
   }
 
   /**
-   * Resolves with the member that the majority follows, once there is one in a term after
-   * `afterTerm`.
+   * Waits until a majority follows one leader in a term after `afterTerm`, and returns that leader.
    */
   async leader(
     afterTerm = 0,

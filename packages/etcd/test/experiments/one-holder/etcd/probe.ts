@@ -10,7 +10,7 @@ export class Probe {
   readonly acknowledged: string[] = [];
   readonly errors: string[] = [];
   /** The start and end of the last acknowledged write. */
-  #last = { beganAt: 0, answeredAt: 0 };
+  #last = { beganAt: 0, acknowledgedAt: 0 };
   #stopped = false;
   readonly #done: Promise<void>;
 
@@ -19,14 +19,14 @@ export class Probe {
   }
 
   /**
-   * Resolves with the time at which the first write that began after `at` was acknowledged. Call it
-   * right at `at`.
+   * Waits for a write that started after `at` to be acknowledged, and returns when that happened.
+   * Only the latest write is remembered, so call this right at `at`.
    */
   async servedAfter(at: number, withinMs = 30_000): Promise<number> {
     const until = performance.now() + withinMs;
     while (performance.now() < until) {
-      const { beganAt, answeredAt } = this.#last;
-      if (beganAt > at) return answeredAt;
+      const { beganAt, acknowledgedAt } = this.#last;
+      if (beganAt > at) return acknowledgedAt;
       await pause(PAUSE_MS);
     }
     throw new Error(`no write was acknowledged within ${withinMs / 1_000} s`);
@@ -44,7 +44,7 @@ export class Probe {
       try {
         await kv.txn({ success: [{ type: 'put', key: utf8(key) }] });
         this.acknowledged.push(key);
-        this.#last = { beganAt, answeredAt: performance.now() };
+        this.#last = { beganAt, acknowledgedAt: performance.now() };
       } catch (error) {
         if (!HoldfastError.is(error)) this.errors.push(String(error));
       }
