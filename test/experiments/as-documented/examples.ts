@@ -11,7 +11,7 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { checkTypes, EXAMPLES, installFor } from './examples/support/folders.ts';
 import type { ExampleStory } from './examples/support/story.ts';
 
-/** Examples mostly wait for leases to expire. */
+/** Examples spend most of their time waiting for leases to expire, so several can run at once. */
 const SIDE_BY_SIDE = 3;
 
 const all: ExampleStory[] = await Promise.all(
@@ -21,7 +21,8 @@ const stories = all.filter(({ isStandalone }) => !isStandalone);
 
 export const experiment: Experiment = {
   about: 'each example survives a fault, and breaks when its protection is removed',
-  // A story skips its optional etcd part if etcd is missing, but the proof has to run it.
+  // An example normally skips its etcd part if etcd is missing. The proof requires etcd so that
+  // nothing is skipped.
   needs: Object.assign({ etcd: 'etcd-server' }, ...stories.map(({ needs }) => needs)),
   async run(context) {
     const names = context.options.only
@@ -44,7 +45,8 @@ export const experiment: Experiment = {
       }
     };
     const chosen = stories.filter(({ name }) => names.includes(name));
-    // A process has one network at a time, and Chromium aborts its requests when a network appears.
+    // Examples that create a virtual network or use Chromium run one at a time. A process can only
+    // have one such network, and Chromium aborts its requests when a network appears.
     const inTurn = chosen.filter(({ hasHosts, needs }) => hasHosts || needs?.chromium);
     const others = chosen.filter((story) => !inTurn.includes(story));
     await Promise.all([
@@ -55,7 +57,7 @@ export const experiment: Experiment = {
   },
 };
 
-/** Prints the course of a story only if it fails. */
+/** Runs one example and its controls, and only prints their output if they fail. */
 async function judge(
   context: Context,
   story: ExampleStory,

@@ -32,7 +32,7 @@ const compilerOptions = {
   rewriteRelativeImportExtensions: true,
 };
 
-/** The page leaves this test to its reader. */
+/** The guide leaves testing the document guard to the reader, so we supply that test here. */
 const DOCUMENTS_TEST = `import { test } from 'node:test';
 import { guardSuite } from 'holdfast/testing/suites';
 import { guardDocuments } from './documents.js';
@@ -50,7 +50,7 @@ const lacks = { rollback: 'the store has no transactions' };
 for (const { name, run } of guardSuite({ create, lacks })) test(name, run);
 `;
 
-/** What the database guard must do with its connection, beyond the suite. */
+/** Tests how the database guard handles its connection, which the published suite doesn't cover. */
 const CONNECTION_TEST = `import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -94,7 +94,10 @@ test('statements take turns', async (t) => {
 });
 `;
 
-/** The faults for each suite: a text of the guard, its replacement, the test that must fail, and how. */
+/**
+ * The controls for each suite. Each lists a piece of the guard's code, its replacement, the test
+ * that must then fail, and the expected error.
+ */
 const FAULTS = {
   [SUITES['database guard']]: [
     ['sql(LOCK,', 'sql(READ,', 'holder pauses', /Update \d was lost/],

@@ -1,6 +1,7 @@
 /**
- * Installs Fedify from npm, and runs its unmodified `testMessageQueue` suite against `examples/fedify-queue` and the packed
- * package. The control is the same adapter without the ordering key, which must deliver messages out of order.
+ * Installs Fedify from npm, and runs its unmodified `testMessageQueue` suite against
+ * `examples/fedify-queue` and the package tarball. The control is the same adapter without the
+ * ordering key, which must deliver messages out of order.
  */
 import type { Experiment } from '../../../scripts/experiment.ts';
 import { story } from './examples/fedify-queue.ts';

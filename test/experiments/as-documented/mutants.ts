@@ -9,7 +9,8 @@
  *    caused it. One survivor could hide another here, which can only lower the score.
  *
  * A long run makes 200 mutations in `client/`, `database/`, and `jobs/`. A short run makes 5 in the
- * backend's rules, and limits step 3 to the area's tests. Override this with `--count` and `--area`.
+ * backend's rules, and limits step 3 to the area's tests. Override this with `--count` and
+ * `--area`.
  *
  * Each run saves its mutations. `--from FILE --only 7,12` plants some of them again, even if their
  * lines have moved. `--tests FILTER,FILTER` replaces the three steps: each mutation is planted
@@ -57,7 +58,7 @@ async function run(context: Context): Promise<Report> {
   const mutants = options.from ? load(context) : drawAndSave(context, area);
   const all = listTests();
   const likely = listFiles(area.tests).filter((file) => all.includes(file));
-  // Some tests run programs as another user.
+  // Open up the folder's permissions, because some tests run programs as another user.
   chmodSync(scratch, 0o755);
   const copies = Array.from({ length: long ? COPIES_MAX : 2 }, (_, index) =>
     Copy.make(context, `copy-${index}`),
@@ -113,7 +114,8 @@ async function runReaching(
 /** Plants all the survivors together, and runs whole files, starting with the likely ones. */
 async function runTogether(state: Run, likely: string[], others: string[]): Promise<void> {
   const { copies, mutants, verdicts, log } = state;
-  // The slowest files are in `test/`, at the end of the list. They go first, in separate batches.
+  // The slowest files are in `test/`, at the end of the list. Reverse the list and spread it across
+  // the batches, so that those files start early and don't share a batch.
   const count = Math.ceil(others.length / FILES_PER_RUN);
   const mixed = Array.from({ length: count }, (_, batch) =>
     others.toReversed().filter((_, index) => index % count === batch),
@@ -141,7 +143,10 @@ async function runMatching(
   await shareOut(copies, mutants, (copy, mutant) => verdicts.search(copy, [mutant], selections));
 }
 
-/** Each copy takes the next item when it is free. The results are in no order. */
+/**
+ * Distributes the items among the copies, each of which takes the next item when it's free. Results
+ * are in the order they finished.
+ */
 async function shareOut<Item, Result>(
   copies: readonly Copy[],
   items: readonly Item[],
@@ -176,7 +181,7 @@ function load({ options: { from, only } }: Context): Mutant[] {
   });
 }
 
-/** Every place is as likely as any other. */
+/** Picks `count` mutations uniformly at random, skipping those that only change a type. */
 function choose({ sources }: Area, count: number, random: Random): Mutant[] {
   const left = listFiles(sources)
     .filter((file) => !isTest(file))

@@ -1,10 +1,12 @@
 /**
- * Runs the simulator: costs against theory, every algorithm under the faults it claims to tolerate, churn, and speed. The
- * control is a set of classic mistakes, each of which must be found.
+ * Tests the simulator. It compares each algorithm's costs with theory, runs each algorithm under
+ * the faults it claims to tolerate, adds churn, and measures speed. The control is a set of classic
+ * mistakes, each of which the simulator must find.
  *
- * Then it runs every variant of every scenario in the terminal (`simulator/verdicts.ts`) and in Chromium (`simulator/page.ts`),
- * and checks each verdict against its measurements. `--long` also checks the layout of every variant, not just the first one
- * in each scenario. `--screenshots FOLDER` saves what it sees.
+ * Then it runs every variant of every scenario in the terminal (`simulator/verdicts.ts`) and in
+ * Chromium (`simulator/page.ts`), and checks each verdict against its measurements. `--long` checks
+ * the layout of every variant, not just the first one in each scenario. `--screenshots FOLDER`
+ * saves screenshots.
  */
 
 import {
@@ -91,7 +93,7 @@ async function run(context: Context): Promise<Report> {
   };
 }
 
-/** Every mistake must do damage, and its setup must be harmless without the mistake. */
+/** Checks that each classic mistake causes damage, and that its corrected version causes none. */
 function findMistakes({ log, long }: Context): Results & { readonly broke: boolean } {
   const seeds = Array.from({ length: long ? 10_000 : 200 }, (_, i) => i + 1);
   const longest = Math.max(

@@ -60,7 +60,8 @@ async function measure(context: Context, backendUrl: string) {
   await fleet.settle('start');
   for (let round = 0; round < (context.long ? 3 : 1); round++) {
     while (fleet.live.length < 8) await fleet.join();
-    // On a directory, one of the two oldest replicas owns the store in the first round.
+    // On the directory backend, this also freezes the store's owner in the first round, because
+    // it's one of the two oldest replicas.
     await fleet.freeze(fleet.live.slice(0, 2));
     fleet.kill(random.pick(fleet.live));
     await fleet.start();
@@ -129,7 +130,10 @@ class Fleet {
     await this.settle('thaw');
   }
 
-  /** Waits until all names write on live replicas, each replica has some, and none moves. Returns the shares. */
+  /**
+   * Waits until every name is being written by a live replica, every replica has some names, and no
+   * name is moving. Returns how many names each replica has.
+   */
   async settle(event: string): Promise<number[]> {
     const { writes } = this;
     const beganMs = Date.now();

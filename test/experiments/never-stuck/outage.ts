@@ -81,7 +81,7 @@ async function simulate(
     };
     work.then(done, done);
     for (await nextTurn(); !settled; await nextTurn()) {
-      // A closing client yields for a turn.
+      // Wait one more turn of the event loop, because a client yields once while it's closing.
       await nextTurn();
       if (settled) break;
       const next = clock.nextAlarmAt();
@@ -104,7 +104,7 @@ async function simulate(
   const begunMs = clock.now();
   const lateMs = await finish(measureLimits(outage, [warm!, cold!]));
   const closeMs = await finish(measureClose(outage, [closing!, opening!]));
-  // A call without a limit lasts as long as the outage.
+  // A call without a timeout should wait out the whole outage, and then succeed.
   const patient = cold!.acquire('free');
   await finish(sleep(clock, begunMs + OUTAGE_MS - clock.now()));
   const pending = unanswered;
@@ -113,7 +113,7 @@ async function simulate(
   await finish(patient.then((grant) => grant.release()));
   await finish(checkRecovery(outage, [warm!, cold!]));
   await finish(holder.release());
-  // The waiter lost its session during the outage and joined the queue again.
+  // The waiter lost its session during the outage, so it must have rejoined the queue by itself.
   await finish(waiter.then((grant) => grant.release()));
   await finish(Promise.all([warm!.close(), cold!.close()]));
   await backend.close();
@@ -143,7 +143,7 @@ async function interruptEtcd(
   await Promise.all([keepSession(warm), keepSession(closing)]);
   const outage: Outage = {
     clock: systemClock,
-    // Other load on the machine delays both processes.
+    // Allow more than in the simulation, because other load can delay both etcd and this process.
     toleranceMs: 400,
     violate: (what) => violate(`etcd after ${how}: ${what}`),
     connect: () => warm,

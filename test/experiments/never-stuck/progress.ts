@@ -93,7 +93,7 @@ function runBackend(
   });
 }
 
-/** All cases run at once, after all servers and processes have started. */
+/** Starts all the servers and processes first, and then runs the database cases concurrently. */
 async function runDatabases(
   context: Context,
   kinds: readonly string[],

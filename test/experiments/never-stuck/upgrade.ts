@@ -25,7 +25,10 @@ import type { Outcome } from './upgrade/worker.ts';
 
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
 const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('../../support/later-release.ts')];
-/** A grant is lost with this advice when its renewal is refused. */
+/**
+ * Matches an error that tells the user to upgrade. The code is `lock-lost` if the backend rejected
+ * a renewal.
+ */
 const ADVICE = /^(unsupported|lock-lost): .*Upgrade the holdfast package/;
 const LOOPS = ['lease', 'withLock', 'held'] as const;
 const PATIENCE_MS = 40_000;
@@ -37,7 +40,7 @@ const WRONG_RUNS = `select count(*) from (select due - lag(due) over (order by d
 const NEW_COLUMNS = `select count(*) from information_schema.columns
   where table_schema like 'holdfast%' and column_name in ('region', 'priority', 'created')`;
 
-/** All that one process has reported. */
+/** Everything that one worker process has reported so far. */
 type Worker = Outcome[];
 type World = Awaited<ReturnType<typeof startWorld>>;
 
@@ -69,7 +72,7 @@ async function startWorld(context: Context) {
   context.cleanup(stop);
   const running: Worker[] = [];
 
-  /** One process on each route. */
+  /** Starts two processes of a release. One connects directly, and the other through PgBouncer. */
   const start = (release: Release): Worker[] =>
     [server.url, bouncer.url].map((url) => {
       const env = { ...process.env, RELEASE: release };
@@ -81,7 +84,7 @@ async function startWorld(context: Context) {
       return worker;
     });
 
-  /** Runs the output of a release's `holdfast sql`. */
+  /** Migrates the schemas to a release, by running the SQL that its `holdfast sql` prints. */
   async function migrate(release: Release): Promise<void> {
     const args = [...FLAGS, pathOf('../../../packages/holdfast/src/cli/main.ts'), 'sql'];
     const env = { ...process.env, RELEASE: release };
@@ -131,7 +134,7 @@ async function upgradeBreaking(world: World) {
   const countAdvised = (): number =>
     running.filter((worker) => LOOPS.every((task) => isAdvised(worker, task))).length;
   const isOver = () => countAdvised() === running.length && late.every((one) => one.length >= 2);
-  // The results below tell what is missing.
+  // Ignore a timeout here, because the counts below show what didn't happen.
   await eventually(isOver, 'the refusals', PATIENCE_MS).catch(() => {});
   const others = errorsOf(world.running).filter(
     (error) => !error.includes('Upgrade the holdfast package'),
@@ -158,7 +161,10 @@ async function upgradeUnmarked(world: World) {
   return { 'fallen tokens': fallen, broke: fallen > 0 };
 }
 
-/** Waits until each process has made more calls of each kind, and the schedule more runs. Errors end the wait, too. */
+/**
+ * Waits until every process has made more calls of each kind, and the schedule has run again.
+ * Returns early if a process reports an error.
+ */
 async function waitForProgress({ running, context }: World): Promise<void> {
   const starts = running.map((worker) => worker.length);
   const [calls, runs] = context.long ? [200, 20] : [10, 2];

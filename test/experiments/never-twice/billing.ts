@@ -56,8 +56,8 @@ async function prove(stage: Stage): Promise<void> {
       stage.prove(
         title,
         async (scene) => {
-          // By default, a job with a key retries for 23 hours, which would leave the operator nothing to resolve. The other
-          // phases with keys use that default.
+          // By default, a job with an idempotency key retries for 23 hours, which would leave the
+          // operator nothing to resolve. Limit the retries only when there's an operator.
           const retries = phase === billWithOperator && mode === 'key' ? 3 : undefined;
           const counts = await phase(
             new Shop(scene, mode, retries),

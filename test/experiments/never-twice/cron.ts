@@ -35,7 +35,7 @@ export const experiment: Experiment = {
   needs: { ...BACKEND_PACKAGES, ...STORE_PACKAGES },
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
-    // Measuring the idle load takes more than a minute.
+    // Only long runs include the `speed` part, because measuring idle load takes over a minute.
     const all = Object.keys(PARTS).filter((name) => context.long || name !== 'speed');
     const names = typeof part === 'string' ? [part] : all;
     const parts: Part[] = [];
@@ -57,9 +57,9 @@ export const experiment: Experiment = {
 };
 
 const RUNS_PER_SEED = 100;
-/** A short run has ended after so many steps of the simulation. */
+/** Enough simulation steps to cover a quick scheduled run from start to finish. */
 const STEPS = 120;
-/** One in ten seeds shows the planted fault at least. */
+/** How many seeds the control may try. At least one seed in ten shows the damage. */
 const CONTROL_SEEDS = 20;
 
 async function simulateFaults({ long, seed, options, log }: Context): Promise<Part> {

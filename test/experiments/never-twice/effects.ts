@@ -27,7 +27,10 @@ interface Form {
   readonly mode: Charge['mode'];
 }
 
-/** The short form strikes this mode at each step, and the others only around the provider's call. */
+/**
+ * The mode in which a short run injects faults at every step. The other modes only get faults just
+ * before and after the call to the provider.
+ */
 const THOROUGH = { 'holdfast.effect': 'no key', 'job.effect': 'key' } as const;
 
 export const experiment: Experiment = {
@@ -78,7 +81,10 @@ async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
   await Promise.all(proofs);
 }
 
-/** The steps at which the intent has committed, and the response has not. On a server, each is a single write. */
+/**
+ * Lists the steps at which the effect's intent has been committed but its response hasn't. On a
+ * database server, each of those commits is a single write.
+ */
 function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
   const commits = store === 'sqlite' ? 'commit' : '(insert|update)';
   const find = (phase: string) =>
@@ -87,7 +93,10 @@ function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
   return steps.slice(find('intent') + 1, find('response') + 1);
 }
 
-/** The process starts the job itself, so each kill is also the death of its starter. */
+/**
+ * Starts the charge. The process runs the job that it enqueues, so killing it takes out both the
+ * worker and the caller.
+ */
 async function begin({ name }: Scene, replica: Replica, { call, mode }: Form): Promise<Outcome> {
   if (call === 'holdfast.effect') return await replica.try('charge', name, { mode });
   await replica.call('defineCharge', name, { worker: false });
@@ -116,14 +125,16 @@ async function runCase(
   const takeoverMs = await strike(scene, { ...plan, victim }, async () => {
     if (call === 'holdfast.effect') return await ask();
     await successor.call('defineCharge', name);
-    // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
+    // On MongoDB, inserting the job is a separate step. A fault before that step leaves no job, so
+    // the client has to enqueue it again.
     if (plan.step === 'take: update' && kind !== 'lost answer')
       assert(
         (await place.holdfast.defineJob<Charge>(name).enqueue({ mode }, { id: name })).created,
       );
     return await scene.waitForJob(name, 'completed', 'in-doubt');
   });
-  // Without a key, the successor must leave a begun call its whole time limit.
+  // Don't time the takeover of an unfinished call that has no idempotency key, because the
+  // successor has to wait out that call's timeout first.
   if (mode === 'key' || !isUnsaved) stage.addTakeover(takeoverMs, plan);
   const mayDoubt = mode === 'no key' && isUnsaved && /SIGKILL|SIGSTOP/.test(kind);
   if (mayDoubt && kind === 'SIGKILL') {
@@ -141,7 +152,10 @@ async function runCase(
   return { ...(await checkStored(scene, [name])), [kind]: 1 };
 }
 
-/** `recover` cannot see a call that a paused process is about to send. The second charge must then reach a person. */
+/**
+ * `recover` can't see a call that a paused process is about to send, so the customer is charged
+ * twice. Checks that the second charge is flagged for manual intervention.
+ */
 async function checkLateCall(scene: Scene): Promise<Counts> {
   const { name, place } = scene;
   await until(

@@ -2,9 +2,9 @@
  * Runs random sequences of job and operator actions on real databases, and checks them against a
  * model of docs/guarantees.md. The model is in test/suites/job-model/.
  *
- *     --database NAME   only sqlite, postgres, mysql, or mongodb, without the controls
- *     --actions N       how many actions have to take effect on each database
- *     --control N       only the Nth control, counting from 1
+ * - `--database NAME` runs only sqlite, postgres, mysql, or mongodb, without the controls.
+ * - `--actions N` sets how many actions have to take effect on each database.
+ * - `--control N` runs only the Nth control, counting from 1.
  */
 
 import { STORE_PACKAGES } from '#support/stores/index.ts';
@@ -21,7 +21,7 @@ const ACTIONS: Record<DatabaseName, number> = {
   mysql: 20_000,
   postgres: 20_000,
 };
-/** A control has failed if this many actions don't find its bug. */
+/** A control fails if the model hasn't found its bug after this many actions. */
 const CONTROL_ACTIONS_MAX = 20_000;
 const PROCESSES = 2;
 const WORKER = new URL('./job-model/worker.ts', import.meta.url);
@@ -100,7 +100,10 @@ async function runTask(
   return { findings, summary };
 }
 
-/** Only actions count toward the total. The other lines say what handlers and the provider did in response. */
+/**
+ * Lists how often each action took effect. The lines in parentheses describe what handlers and the
+ * provider did, and don't count toward the total.
+ */
 function describeCounts({ counts, generated }: Findings): string {
   const actions = Object.entries(generated).map(
     ([kind, count]) => `  ${kind}: ${counts[kind] ?? 0} of ${count} took effect`,

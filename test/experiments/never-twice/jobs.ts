@@ -28,7 +28,8 @@ import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { unlessStuck, until } from './jobs/waiting.ts';
 
 /**
- * Jobs are claimed in the background, so any other request at that stage might come from a poll.
+ * The steps that get a fault. While a job is being claimed, we only target the claim's own
+ * requests, because any other request could come from a background poll.
  */
 const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
@@ -83,7 +84,10 @@ async function findWorkerSteps(stage: Stage): Promise<string[]> {
   return [...steps.filter((step) => STRUCK.test(step)), 'return: start'];
 }
 
-/** The job exists if and only if the starter's data does. A client that repeats its request starts no second one. */
+/**
+ * Injects a fault into the process that enqueues the job. The job must exist if and only if the
+ * data from the same transaction does, and retrying the request must not enqueue a second job.
+ */
 async function strikeStarter(stage: Stage, scene: Scene, fault: Fault): Promise<Counts> {
   const { name, place } = scene;
   const successor = await stage.findSuccessor(scene);
@@ -107,7 +111,10 @@ async function strikeWorker(stage: Stage, scene: Scene, fault: Fault): Promise<C
   return await checkImports(scene, [scene.name], options);
 }
 
-/** A paused worker goes on while its successor is at work. In the end, both must get the same result. */
+/**
+ * Runs an import through a fault. A paused worker resumes while its successor is still working, and
+ * both must end up with the same result.
+ */
 async function importUnder(
   stage: Stage,
   scene: Scene,

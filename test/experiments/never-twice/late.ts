@@ -75,7 +75,7 @@ function seedOf({ seed }: Context, run: number): number {
   return (seed + run) % 2 ** 31;
 }
 
-/** Returns -1 if the bug does not show. */
+/** Returns how many runs it took to expose a planted bug, or -1 if none did. */
 async function runsUntil(name: string, store: Store, context: Context): Promise<number> {
   for (let i = 0; i < CONTROL_RUNS; i++) {
     const [violation] = (

@@ -40,7 +40,10 @@ interface Loss {
 
 const NO_LOSS: Loss = { from: 0, count: 0, arrives: true };
 
-/** `backend` has no faults. Clients `connect` through `faulty`. */
+/**
+ * Each store has a reliable `backend` for checking results, and a `faulty` wrapper that the clients
+ * connect through.
+ */
 const STORES = {
   async memory(clock: ManualClock) {
     const backend = openMemoryBackend({ clock, random: seededRandom(1) });
@@ -57,7 +60,10 @@ const STORES = {
 
 type Outcome = Readonly<Record<string, string>>;
 
-/** Describes tokens by their order. */
+/**
+ * Describes each token as higher or lower than the previous one, since exact values vary between
+ * runs.
+ */
 class Tokens {
   #newest: Token = 0;
 
@@ -113,14 +119,15 @@ async function outcome(
   const all = { prefix: '', limit: 1_000 };
   seen.keys = (await backend.records(all)).items.map(({ key }) => key).join(' ');
   seen.queues = (await backend.queues(all)).items.map(({ name }) => name).join(' ');
-  // Each lock request and each write draws one token. On etcd, other transactions do too.
+  // Each lock request and each write uses up one token, so the last token counts them. That doesn't
+  // work on etcd, where other transactions use up tokens too.
   if (store === 'memory')
     seen['lock requests and writes'] = String((await backend.status()).lastToken);
   await backend.close();
   return { seen, requests: faulty.calls(), hits: fault.hits };
 }
 
-/** A backend may yield for a turn before it answers. */
+/** Waits a few event loop turns, because a backend may yield before it responds. */
 async function settle(): Promise<void> {
   for (let turns = 0; turns < 3; turns++) await nextTurn();
 }
@@ -180,7 +187,7 @@ async function sequence(
   const last = await a.acquire('lock');
   seen['lock, last'] = tokens.describe(last.token);
   await last.release();
-  // Releases continue in the background if the backend doesn't respond.
+  // Wait for releases, which continue in the background if the backend doesn't respond.
   await sleep(clock, 2 * WAIT_MS);
 }
 

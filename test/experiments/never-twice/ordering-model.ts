@@ -1,8 +1,10 @@
 /**
- * Spin searches every state of a model of ordering keys, with three jobs, two dispatchers, and two workers. Jobs that share a
- * key run one at a time and in order, none is stranded, and coalescing never loses a change.
+ * Has Spin search every state of a model of ordering keys, with three jobs, two dispatchers, and
+ * two workers. Jobs that share a key must run one at a time and in order, no job may be stranded,
+ * and coalescing must never lose a change.
  *
- * Control: the same model with one bug at a time. For each bug, Spin must report the property that we expect it to violate.
+ * The controls add one bug at a time to the model. For each bug, Spin must report the property that
+ * we expect it to violate.
  */
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import {
@@ -20,14 +22,17 @@ type Property = 'exclusion' | 'order' | 'wakeUp' | 'lastChange';
 interface Bug {
   /** The bug's macro in the model. */
   readonly name: string;
-  /** The bounds of the search. Small ones find the bug sooner. */
+  /** The limits of the search. Smaller limits find the bug sooner. */
   readonly bounds: Macros;
   readonly violates: Property;
 }
 
 const MODEL = new URL('ordering-model/ordering.pml', import.meta.url);
 
-/** Delays, coalescing, and faults each multiply the states, so searches with more features get fewer faults. */
+/**
+ * Delays, coalescing, and faults each multiply the number of states, so searches with more features
+ * get fewer faults.
+ */
 const SEARCHES: readonly Macros[] = [
   { FAULTS: 2, DELAYS: 1 },
   { FAULTS: 2, COALESCING: 1 },
@@ -47,37 +52,42 @@ const BUGS: readonly Bug[] = [
   { name: 'NO_FENCE', bounds: ONE_FAULT, violates: 'exclusion' },
   // A retried job goes straight to `waiting`, even if it doesn't hold the key.
   { name: 'RETRY_BYPASSES_QUEUE', bounds: ONE_FAULT, violates: 'exclusion' },
-  // A job that's in doubt gives up its key, and is queued again when it resumes.
+  // A job that's in doubt gives up its ordering key, and is queued again when it resumes.
   { name: 'DOUBT_RELEASES_KEY', bounds: ONE_FAULT, violates: 'exclusion' },
-  // A snoozed holder is queued and flagged when it's due, like any other delayed job.
+  // A snoozed job that holds the key goes back in the queue when it's due, like any other delayed
+  // job.
   { name: 'SNOOZE_RELEASES_KEY', bounds: DELAYS, violates: 'exclusion' },
-  // A late release matches a job that has since run and been snoozed.
+  // A dispatcher's late update wakes a delayed job, even though that job has since run and been
+  // snoozed.
   { name: 'RELEASE_IGNORES_HAS_KEY', bounds: DELAYS, violates: 'exclusion' },
-  // The key goes to the job whose flag was claimed instead of the first one in the queue.
+  // The key goes to the job that triggered the dispatcher, instead of to the first job in the
+  // queue.
   { name: 'GRANT_CLAIMED_ROW', bounds: NO_FAULTS, violates: 'order' },
   // The key is granted even though an earlier delayed job is due.
   { name: 'IGNORE_DUE_DELAYS', bounds: DELAYS, violates: 'order' },
-  // Queued and delayed jobs are read separately, so both reads miss a job that's released in between.
+  // Queued and delayed jobs are read separately, so both reads miss a job that becomes queued in
+  // between.
   { name: 'READ_TWO_SNAPSHOTS', bounds: DELAYS, violates: 'order' },
-  // A late clear erases a newer flag.
+  // A slow dispatcher clears a flag that was set after it claimed the previous one.
   { name: 'CLEAR_WITHOUT_ID', bounds: ONE_FAULT, violates: 'wakeUp' },
-  // Cancelling a job that doesn't hold the key leaves its row unflagged.
+  // Cancelling a job that doesn't hold the key doesn't flag its row, so no dispatcher wakes up.
   { name: 'ONLY_HOLDERS_FLAG', bounds: DELAYS, violates: 'wakeUp' },
-  // A finished job's row expires while it's still flagged.
+  // A finished job's row is pruned while it's still flagged for a dispatcher.
   { name: 'SWEEP_FLAGGED_ROWS', bounds: NO_FAULTS, violates: 'wakeUp' },
-  // A due job is queued without a flag.
+  // A delayed job is queued when it's due, but isn't flagged for a dispatcher.
   { name: 'RELEASE_WITHOUT_FLAG', bounds: DELAYS, violates: 'wakeUp' },
-  // Dispatchers drop every queued job but the newest, instead of letting the holder absorb them.
+  // Dispatchers drop every queued job but the newest, instead of letting the running job absorb
+  // them.
   { name: 'REPLACE_BY_NEWER', bounds: NO_FAULTS, violates: 'lastChange' },
-  // An attempt that may resume from a checkpoint absorbs jobs too.
+  // Every attempt absorbs queued jobs, even a retry that may resume from a checkpoint.
   { name: 'COALESCE_IN_EVERY_ATTEMPT', bounds: COALESCING, violates: 'lastChange' },
   // A worker absorbs jobs after its own job was taken over.
   { name: 'COALESCE_WITHOUT_CONFIRMING', bounds: COALESCING, violates: 'lastChange' },
-  // The update also skips jobs that were committed after the read.
+  // A worker absorbs every queued job, including jobs that were committed after it read the queue.
   { name: 'COALESCE_BY_RANGE', bounds: COALESCING, violates: 'lastChange' },
 ];
 
-/** The searches must reach each of these, or finding no violation wouldn't mean much. */
+/** The searches must reach each of these situations, or finding no violation wouldn't mean much. */
 const SITUATIONS = [
   'the unique index rejects a grant',
   'a grant finds its job no longer queued',

@@ -1,10 +1,12 @@
 /**
- * Producers enqueue jobs on a few ordering keys, with default settings. Meanwhile, workers are killed, frozen, and lose
- * responses, and an operator cancels and retries jobs. Each job reads a counter in one transaction and writes it in the next, so
- * the counter is only right if a key's jobs never overlap. `ordering/checks.ts` checks every promise against the rows they wrote.
+ * Producers enqueue jobs on a few ordering keys, with default settings. Meanwhile, workers are
+ * killed, frozen, and lose responses, and an operator cancels and retries jobs. Each job reads a
+ * counter in one transaction and writes it in the next, so the counter is only right if a key's
+ * jobs never overlap. `ordering/checks.ts` checks every guarantee against the rows they wrote.
  *
- * Control: the same workload and faults, but the handlers write in their own transactions instead of through `tx`. Either run
- * stops injecting faults once an update is lost, so the control is much shorter.
+ * The control has the same workload and faults, but its handlers write in their own transactions
+ * instead of through `tx`. We stop injecting faults once an update is lost, so the control finishes
+ * much sooner.
  */
 import assert from 'node:assert/strict';
 import { STORE_PACKAGES } from '#support/stores/index.ts';

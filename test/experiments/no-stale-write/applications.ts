@@ -44,7 +44,9 @@ async function prove(context: Context, name: string, story: ExampleStory): Promi
   };
 }
 
-/** Runs the tests of `applications/` in a copy of the example. */
+/**
+ * Builds a story that runs the tests from `applications/` in a copy of the example, without faults.
+ */
 function withoutFaults(name: string, story: ExampleStory): ExampleStory {
   return defineStory({
     ...story,

@@ -1,7 +1,8 @@
 /**
  * Takes the lock away from service code that doesn't know about Holdfast, while 50 other requests
- * share its four-connection pool. This happens 200 times for each combination of `pg`-based client,
- * route, and isolation level. The control takes the same locks without `follow`.
+ * share its four-connection pool. This happens 200 times for each `pg`-based client, at each
+ * isolation level, both with and without PgBouncer. The control takes the same locks without
+ * `follow`.
  *
  * Select clients with `--clients Knex,Prisma`.
  */
@@ -21,7 +22,10 @@ interface Answer {
 }
 
 const LEVELS = ['read committed', 'repeatable read', 'serializable'];
-/** With few rows, PostgreSQL would scan the table, and serializable requests would conflict even without Holdfast. */
+/**
+ * Start with many rows. Otherwise, PostgreSQL would scan the table, and serializable requests would
+ * conflict even without Holdfast.
+ */
 const CREATE_SALES = `create table sales (id serial primary key, seat text unique, customer text);
   insert into sales (seat) select md5(n::text) from generate_series(1, 50000) n; analyze sales`;
 
@@ -39,8 +43,8 @@ export const experiment: Experiment = {
     const control: Record<string, string> = {};
     let [ok, broke] = [true, true];
     for (const client of context.options.clients?.toString().split(',') ?? Object.keys(CLIENTS)) {
-      // Each side runs in a separate process, because the hook and some libraries apply permanent
-      // patches.
+      // The control runs in a separate process, because `follow` and some libraries patch `pg`
+      // permanently.
       const run = async (side: 'follow' | 'control'): Promise<Answer> => {
         const program = new URL('follow/replica.ts', import.meta.url);
         const args = [client, side, JSON.stringify(settings), String(context.seed)];
@@ -75,7 +79,10 @@ function summarize({ tallies, isPatched }: Answer): string {
   return `${sum('takeovers')} takeovers, ${sum('lost')} of ${sum('acknowledged')} updates lost, ${sum('refused')} refused; ${faults} of ${sum('requests')} other requests disturbed; pg is ${isPatched ? 'patched' : 'untouched'}`;
 }
 
-/** The level is the default of a database, so that lone statements have it too. The backends take turns. */
+/**
+ * Creates a database for each isolation level, with and without PgBouncer. The level is set as the
+ * database's default, so it also applies outside transactions. The lock backend varies too.
+ */
 async function startServers({ cleanup, scratch }: Context): Promise<Setting[]> {
   const keep = <T extends { stop(): unknown }>(server: T): T => {
     cleanup(() => server.stop());
@@ -83,7 +90,7 @@ async function startServers({ cleanup, scratch }: Context): Promise<Setting[]> {
   };
   const server = keep(await startPostgres());
   await server.psql('create role app login');
-  // 20 is the default of PgBouncer.
+  // Use PgBouncer's default pool size.
   const pooler = keep(await startPgBouncer(server, { role: 'app', poolSize: 20 }));
   const backends = [
     keep(await startRedis()).url,

@@ -13,7 +13,7 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
 import { type Details, openSharedBackend, type TaskRun, Worker } from './interleavings/worker.ts';
 
-/** After this time a holder is taken to wait for the stopped one, which is then resumed. */
+/** If a holder makes no progress for this long, we assume that the paused one is blocking it. */
 const BLOCKED_MS = 250;
 
 interface Stage {
@@ -25,7 +25,10 @@ interface Stage {
 
 interface Interleaving {
   readonly stopAt: number;
-  /** A step of the successor, or while it waits for the old holder. */
+  /**
+   * When to resume the old holder: at one of the successor's steps, or while the successor is
+   * blocked.
+   */
   readonly resumeAt: number | 'waiting';
   readonly readsFirst: boolean;
 }
@@ -35,7 +38,7 @@ interface Result {
   readonly successor: Details;
   readonly lost: number;
   readonly appliedRejections: number;
-  /** The successor gave up before its step. */
+  /** True if the successor timed out before it reached the `resumeAt` step. */
   readonly hasTimedOut: boolean;
 }
 
@@ -73,7 +76,7 @@ export const experiment: Experiment = {
         Object.assign(report.control, control);
       }
     } finally {
-      // Only a server that has started can be stopped.
+      // Wait for every server to finish starting, because cleanup can't stop it before then.
       await started;
     }
     return report;
@@ -109,14 +112,15 @@ async function proveForm(context: Context, form: string, stage: Stage) {
 }
 
 async function findSteps({ old, successor }: Stage): Promise<readonly string[]> {
-  // The first update of a process has more steps, such as pinning the backend ID.
+  // Warm up first, because a process's first update has extra steps, such as pinning the backend
+  // ID.
   for (const worker of [old, successor]) await worker.run('add', { word: 'first' });
   const { steps, message } = await old.run('add', { word: 'alone' });
   if (!steps) throw new Error(`an undisturbed update failed: ${message}`);
   return String(steps).split(', ');
 }
 
-/** The control ends at its first lost update. */
+/** Tries every pair of steps to pause and resume at. The control stops at its first lost update. */
 async function runAll(stage: Stage, steps: number, readsFirst: boolean): Promise<Result[]> {
   const results: Result[] = [];
   for (let stopAt = 0; stopAt < steps; stopAt++) {
@@ -124,7 +128,7 @@ async function runAll(stage: Stage, steps: number, readsFirst: boolean): Promise
       const result = await interleave(stage, { stopAt, resumeAt, readsFirst });
       results.push(result);
       if (readsFirst && result.lost > 0) return results;
-      // The successor cannot reach its later steps either.
+      // If the successor was blocked before this step, it can't reach the later steps either.
       if (result.hasTimedOut) break;
     }
     if (stage.canBlock)
@@ -151,7 +155,7 @@ async function interleave(
   successor.resume();
   const ends = await Promise.all([first.done, second.done]);
   const stored = String((await successor.run('peek', {})).text).split(' ');
-  // The work has only one write, so `stale-token` must mean that it was not applied.
+  // The callback only writes once, so `stale-token` must mean that its write wasn't applied.
   const outcomes = ends.map(({ code, outcome }) => (code === 'stale-token' ? 'rejected' : outcome));
   const count = (outcome: string, isStored: boolean): number =>
     outcomes.filter((one, i) => one === outcome && stored.includes(words[i]!) === isStored).length;

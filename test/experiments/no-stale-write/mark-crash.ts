@@ -118,7 +118,7 @@ async function crashAt(
   });
   const [code, signal] = await once(child, 'exit');
   if (signal !== 'SIGKILL') throw new Error(`${name} did not reach "${step}" (exit ${code})`);
-  // The first process to read the mark also completes an unfinished write.
+  // Read the high-water mark before the data, because doing so also completes an interrupted write.
   const mark = await local.mark(directory);
   const data = Number(readFileSync(join(directory, 'data'), 'utf8'));
   const stalePassed = await local

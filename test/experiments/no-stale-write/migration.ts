@@ -24,7 +24,10 @@ import { DRIZZLE_KIT, KNEX, type Tool } from './migration/tools.ts';
 interface Case {
   readonly tool: Tool;
   readonly pause: 'between' | 'within' | 'index';
-  /** The lease runs out. Otherwise the lock is taken away unnoticed. */
+  /**
+   * If true, the paused replica's lease expires. Otherwise, we take the lock away without it
+   * noticing.
+   */
   readonly expires?: boolean;
   readonly isControl?: boolean;
 }
@@ -39,7 +42,7 @@ const CASES: Readonly<Record<string, Case>> = {
 };
 const MODULES = new URL('../../../node_modules', import.meta.url).pathname;
 const REPLICA_MS_MAX = 120_000;
-/** Waits while the experiment keeps the gate closed. */
+/** A statement that blocks a migration for as long as the proof holds advisory lock 1. */
 const GATE = 'select pg_advisory_xact_lock_shared(1)';
 const LATE_STEP = ['alter table journal add late int', 'insert into journal (step) values (4)'];
 
@@ -97,7 +100,7 @@ async function runCase(
   symlinkSync(MODULES, join(project, 'node_modules'));
   tool.write(project, stepsOf(one));
 
-  // The open write keeps an index on `orders` from being finished.
+  // Keep a write to `orders` uncommitted, so that `create index concurrently` can't finish.
   await pool.query('create table orders (id int)');
   const gate = await pool.connect();
   context.cleanup(() => gate.release());
@@ -188,7 +191,7 @@ async function startReplica(
     stream.on('data', (chunk) => (output += chunk));
   const hasEnded = (): boolean => (child.exitCode ?? child.signalCode) !== null;
   const signalAll = (signal: NodeJS.Signals): void => {
-    // Children first: a parent that wakes may end them.
+    // Signal the children first, because a parent that wakes up may kill them.
     if (!hasEnded()) for (const pid of familyOf(child.pid!).reverse()) process.kill(pid, signal);
   };
   context.cleanup(() => signalAll('SIGKILL'));
@@ -209,6 +212,6 @@ function dump(url: string, part: string): string {
   const text = execFileSync(locate('pg_dump')!, [part, '-N', 'holdfast', url], {
     encoding: 'utf8',
   });
-  // Each dump has a random key.
+  // Remove the random key that `pg_dump` adds to each dump, so that we can compare dumps.
   return text.replace(/^\\(un)?restrict .*/gm, '');
 }

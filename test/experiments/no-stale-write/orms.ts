@@ -37,7 +37,7 @@ import { runGuardSuite } from './orms/suite.ts';
 
 interface Database {
   readonly adminUrl: string;
-  /** For the locks, and for the data directly and through PgBouncer. */
+  /** The URLs of the lock backend, the database, and optionally PgBouncer. */
   readonly urls: readonly [string, string, ...string[]];
   customersOf(seat: string): Promise<string[]>;
   restart(): Promise<void>;
@@ -48,17 +48,20 @@ interface World extends Database {
   readonly locks: LockClient;
   readonly clients: readonly string[];
   readonly shops: readonly Shop[];
-  /** Fails if a pool does not end, because a broken transaction has kept its connection. */
+  /**
+   * Closes every client. It fails if a pool can't close because a transaction leaked its
+   * connection.
+   */
   close(): Promise<void>;
 }
 
 /**
- * The default is the client's one-minute TTL, and the slow callback would have to run longer than
- * that.
+ * A short `idleTimeout`, so that a slow callback can exceed it. The default would be the client's
+ * one-minute TTL.
  */
 const IDLE_MS = 4_000;
 
-/** What one shop has seen, with the guard and in the control. */
+/** What happened with one database client, with the guard and in the control. */
 type Seen = readonly [guarded: string, control: string];
 
 const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expected: Seen }>> = {
@@ -84,7 +87,9 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
   },
 };
 
-/** MySQL has no transaction locks, so the paused holder has lost a lease. */
+/**
+ * The cases for MySQL and MariaDB. They have no transaction locks, so every holder uses a lease.
+ */
 const MYSQL_PARTS: typeof PARTS = {
   booking: PARTS.booking!,
   'stale holder': PARTS['stale holder, after a lease']!,
@@ -115,7 +120,7 @@ export const experiment: Experiment = {
         for (const [key, value] of Object.entries(report[side]))
           Object.assign(total[side], { [prefix + key]: value });
     };
-    // Loading a client blocks the event loop, so all are opened before any is tried.
+    // Loading a database client blocks the event loop, so open them all before any test starts.
     const worlds = {
       PostgreSQL: await openWorld(context, await openPostgres(context)),
       MariaDB: await openWorld(context, await openMysql(context, 'MariaDB')),
@@ -199,7 +204,8 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   const clients = Object.keys(clientsOf(urls[0])).filter((name) => wanted?.includes(name) ?? true);
   if (clients.length === 0)
     throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
-  // The lease has to survive the restart. Otherwise, the schedule itself would retry the run.
+  // Use a TTL that's long enough to survive the database restart. Otherwise, the schedule itself
+  // would retry the run.
   const lockClient = await connect(locks, { ttl: '60s', log: () => {} });
   const shops = await openShops(lockClient, clients, urls);
   const open = [...shops];
@@ -258,7 +264,10 @@ async function openPostgres(context: Context): Promise<Database> {
 
 type Action = (shop: Shop, seat: string, isGuarded: boolean) => Promise<unknown>;
 
-/** Runs an action with and without the guard in all shops at once. Adds the customers of its seat to each result. */
+/**
+ * Runs an action with and without the guard, on every client at once. Each result also lists who
+ * ended up with the seat.
+ */
 function compare(world: World, part: string, action: Action): Promise<Seen[]> {
   const observe = async (shop: Shop, isGuarded: boolean): Promise<string> => {
     const seat = `${part}${isGuarded ? '' : ', control'}/${shop.name}`;
@@ -270,7 +279,10 @@ function compare(world: World, part: string, action: Action): Promise<Seen[]> {
   );
 }
 
-/** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
+/**
+ * Three requests try to book the same seat. The first must keep its lock even though its callback
+ * waits for longer than `idleTimeout`. The control has no lock.
+ */
 function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
     const holdfast = await openHoldfast(world.adminUrl, orm, {
@@ -279,7 +291,8 @@ function bookTogether(world: World): Promise<Seen[]> {
     });
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
-    // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
+    // Stagger the requests, because postgres.js 4 can hang if it sends plain statements through
+    // PgBouncer at the same moment.
     const unguarded = (i: number) => pause(i * 300).then(() => work(orm.client));
     const requests = [1, 2, 3].map((i) =>
       isGuarded ? holdfast.withLock(seat, work) : unguarded(i),
@@ -305,14 +318,18 @@ function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Se
         return 'sold';
       } catch (error) {
         if (!HoldfastError.is(error)) throw error;
-        // A transaction lock raises no mark.
+        // Report which check rejected the write. A transaction lock doesn't advance the high-water
+        // mark, so in that case the guard relies on the lock queue.
         return `${describeFailure(error)} by the ${error.details.mark ? 'mark' : 'queue'}`;
       }
     },
   );
 }
 
-/** Another process is stopped between its read and its write. It resumes only when all successors have committed. */
+/**
+ * Pauses a holder in another process between its read and its write, and resumes it once every
+ * successor has committed.
+ */
 async function pauseHolder(world: World): Promise<Seen[]> {
   const { context, shops, urls } = world;
   const [child] = await startChild(context, new URL('orms/paused-holder.ts', import.meta.url), [
@@ -332,7 +349,10 @@ async function pauseHolder(world: World): Promise<Seen[]> {
   });
 }
 
-/** The database is killed while each job is in its transaction. The control has a fenced transaction in `locks.schedule`. */
+/**
+ * Kills the database while each scheduled run is in its transaction. The control uses
+ * `locks.schedule` with a fenced transaction, which doesn't retry the run.
+ */
 async function restartDuringRun(world: World): Promise<Seen[]> {
   const { locks, shops } = world;
   const restarted = Promise.withResolvers<void>();

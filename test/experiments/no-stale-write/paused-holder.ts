@@ -100,7 +100,7 @@ async function runPhase(
         start({ address: resource.address, backendUrl, name, ttlMs: TTL_MS }, name, onMessage),
       );
     }
-    // The first acknowledged effect shows that everything is running.
+    // Wait for the first acknowledged write, which shows that everything is running.
     for (let waited = 0; done.length === 0 && waited < 20_000; waited += 50) await pause(50);
     const begun = performance.now();
     let stopped = 0;
@@ -152,7 +152,7 @@ function start(
   return worker;
 }
 
-/** Asks the workers to stop, so that no write is interrupted, and kills those that do not. */
+/** Asks the workers to stop, so that no write is interrupted, and kills any that don't. */
 async function stopAll(workers: readonly Worker[]): Promise<void> {
   await Promise.all(
     workers.map(async ({ child }) => {
@@ -168,8 +168,8 @@ async function stopAll(workers: readonly Worker[]): Promise<void> {
 }
 
 /**
- * A stale effect follows one with a greater token. A lost effect was acknowledged and then
- * overwritten by a write that had not read it.
+ * Counts stale and lost writes. A write is stale if it follows one with a higher token. It's lost
+ * if it was acknowledged, but then overwritten by a worker that hadn't read it.
  */
 function countFaults(
   history: readonly Entry[],

@@ -19,7 +19,10 @@ import { CACHE_NEEDS, ContentNetwork } from './regions/content-network.ts';
 
 const LONG_ROUNDS = 30;
 const MANY_CACHES = 10_000;
-/** A round trip between distant regions. A change needs one each for its number, write, release, purge and the new content. */
+/**
+ * The assumed round-trip time between distant regions. A change takes five round trips: to get its
+ * version number, write, release the lock, purge, and fetch the new content.
+ */
 const DISTANCE_MS = 150;
 const ROUND_TRIPS = 5;
 
@@ -63,9 +66,12 @@ async function purge(context: Context, rounds: number): Promise<Report> {
   };
 }
 
-/** The costs of a change with its purge, without faults, and what they would be for many caches at real distances. */
+/**
+ * Measures the cost of changing and purging a page without faults, and extrapolates it to many
+ * caches in distant regions.
+ */
 async function measure(network: ContentNetwork, changes: number): Promise<Results> {
-  // The first changes take longer.
+  // Warm up, because the first changes are slower.
   for (let i = 0; i < changes; i++) await network.publish();
   const before = await network.usage();
   const durationsMs: number[] = [];
@@ -77,7 +83,8 @@ async function measure(network: ContentNetwork, changes: number): Promise<Result
   const after = await network.usage();
   const perChange = (of: keyof typeof after): number => (after[of] - before[of]) / changes;
   const { regions, caches } = network;
-  // The sender writes to the origin and asks each agent. All other messages of the leaders are for caches.
+  // The sending leader makes one request to the origin and one to each region's agent. All of the
+  // leaders' other messages go to or come from caches.
   const own = 2 * (1 + regions.length);
   const perCache = (perChange('messages') - own) / caches.length;
   const fixed = perChange('backendMessages') + own;

@@ -16,7 +16,7 @@ import { checkpointsIn } from '../../../packages/holdfast/src/storage/file/files
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 
-/** The kinds of files, by the start of their names, and the share of the flips that each gets. */
+/** The prefixes of the store's file names, each with a weight for how many bit flips it gets. */
 const KINDS = { checkpoint: 0.5, journal: 1, epoch: 0.1 } as const;
 type Kind = keyof typeof KINDS;
 type Mode = 'checked' | 'careless';
@@ -113,7 +113,10 @@ function note(tally: Tally, answer: string, expected: string): void {
   else tally.ended++;
 }
 
-/** Prefers written areas and the offsets where the header of a batch may be. */
+/**
+ * Picks a bit to flip, favoring the written part of the file and places where a batch header could
+ * be.
+ */
 function pickBit(random: Random, file: Buffer): number {
   let written = file.length;
   while (written > 0 && file[written - 1] === 0) written--;
@@ -125,8 +128,8 @@ function pickBit(random: Random, file: Buffer): number {
 }
 
 /**
- * Makes the files of a store in use, with sessions, locks, deletes, large values, a checkpoint, and
- * the journals of two successive owners. They're copied before the store closes, as in a crash.
+ * Creates a realistic store, with sessions, locks, deletes, large values, a checkpoint, and the
+ * journals of two successive owners. It copies the files before the store closes, to mimic a crash.
  */
 async function makeStore(path: string, copy: string, random: Random): Promise<void> {
   const first = await LocksWriter.open(path, {
@@ -144,7 +147,9 @@ async function makeStore(path: string, copy: string, random: Random): Promise<vo
   await second.close();
 }
 
-/** Ignores the empty checkpoint that every store starts with. */
+/**
+ * Checks whether the store has written a checkpoint, other than the empty one that it starts with.
+ */
 function hasCheckpoint(path: string): boolean {
   return checkpointsIn(path).some(({ sequence }) => sequence > 0);
 }

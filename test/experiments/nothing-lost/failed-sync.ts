@@ -20,11 +20,11 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 
 const KEY = 'k';
 /**
- * Large enough for several requests to the loop device, which reports success for a request if its
- * first block had space.
+ * Large enough that a write spans several requests to the loop device. The device reports success
+ * for a whole request if there was space for its first block.
  */
 const LARGE_BYTES = 1_400_000;
-/** Has room for every write, so that the store doesn't switch segments. */
+/** Large enough for every write, so that the store doesn't switch journal segments. */
 const SEGMENT_BYTES = 2 ** 23;
 const SYNC_THREADS: readonly SyncThread[] = ['main', 'pool'];
 
@@ -43,7 +43,8 @@ async function run(context: Context): Promise<Report> {
     const disk = new ThinDisk(context);
     const path = join(disk.mounted, 'store');
     const store = await LocksWriter.open(path, { syncThread, segmentBytes: SEGMENT_BYTES });
-    // These writes reserve the disk space for a large one, so that only the journal's sync can fail.
+    // These writes make the store reserve space for a large value, so that later only the journal's
+    // sync can fail.
     for (let i = 0; i < 2; i++) await put(store, 'before');
     disk.exhaust();
     const failure = await put(store, 'after').catch(HoldfastError.from);
@@ -67,7 +68,10 @@ async function run(context: Context): Promise<Report> {
   return { ok: isRight && broke, results, control: { ...control, broke } };
 }
 
-/** Pads the word with quotes, which take two bytes each on disk, because a value is limited to 1 MiB. */
+/**
+ * Writes a word padded to `LARGE_BYTES` on disk. A value is limited to 1 MiB, so we pad it with
+ * quotes, which take two bytes each.
+ */
 function put(writer: LocksWriter, word: string): Promise<number> {
   return writer.write(KEY, word.padEnd(LARGE_BYTES / 2, '"'));
 }
@@ -99,7 +103,8 @@ function must(command: string, ...args: string[]): void {
 let disks = 0;
 
 /**
- * A file system in a sparse file on a small disk, which can run out of space below the file system.
+ * A thinly provisioned disk. Its file system lives in a sparse file on a smaller disk, so writes
+ * can fail even though the file system reports free space.
  */
 class ThinDisk {
   readonly mounted: string;
@@ -119,7 +124,7 @@ class ThinDisk {
     must('mount', '-t', 'tmpfs', '-o', 'size=100m,mode=700', 'holdfast', this.#below);
     context.cleanup(() => must('umount', this.#below));
     must('truncate', '-s', '64M', this.#image);
-    // Without a journal, because a failed journal write would shut the file system down.
+    // Turn off ext4's journal, because a failed write to it would shut the file system down.
     must('mkfs.ext4', '-q', '-F', '-O', '^has_journal', this.#image);
     mkdirSync(this.mounted);
     must('mount', '-o', 'loop', this.#image, this.mounted);
@@ -127,8 +132,8 @@ class ThinDisk {
   }
 
   /**
-   * Releases the space of blank blocks and fills the disk below, so that new blocks cannot be
-   * written.
+   * Deallocates the image's empty blocks and fills the underlying disk, so that writes to new
+   * blocks fail.
    */
   exhaust(): void {
     must('sync', '-f', this.mounted);
@@ -145,7 +150,8 @@ class ThinDisk {
 
   relieve(): void {
     rmSync(this.#ballast);
-    // This sync reports the failure once more; then the kernel clears it.
+    // The kernel reports the failure to one more sync before clearing it, so ignore this one's
+    // result.
     spawnSync('sync', ['-f', this.mounted]);
   }
 

@@ -31,11 +31,11 @@ import type { Command, Counts, Work } from './durability/full-disk-load.ts';
 const DISK_MIB = 64;
 const KINDS = ['tmpfs', 'ext4'] as const;
 type Kind = (typeof KINDS)[number];
-/** A command that takes longer counts as hanging. */
+/** We consider the process hung if one command takes longer than this. */
 const COMMAND_MS_MAX = 90_000;
-/** The process is killed at a random time within a round. */
+/** The length of a round. The process is killed or paused at a random time in each one. */
 const ROUND_MS = 1_500;
-/** A process that was replaced goes on for this long before it is killed. */
+/** How long a paused process gets to run after it was replaced, before we kill it. */
 const CONTINUED_MS = 200;
 const DELETES_MIN = 500;
 
@@ -77,7 +77,8 @@ function mountDisk(context: Context, kind: Kind): string {
   mkdirSync(disk);
   const size = kind === 'tmpfs' ? DISK_MIB : 2 * DISK_MIB;
   must('mount', '-t', 'tmpfs', '-o', `size=${size}m,mode=700`, 'holdfast', disk);
-  // Lazily, because a mount namespace that was made meanwhile may still use the image.
+  // Unmount lazily, because a mount namespace that was created in the meantime may still be using
+  // the image.
   context.cleanup(() => must('umount', '--lazy', disk));
   if (kind === 'tmpfs') return disk;
   const image = join(disk, 'image');
@@ -90,7 +91,7 @@ function mountDisk(context: Context, kind: Kind): string {
   return mounted;
 }
 
-/** One store on one disk, with the acknowledged puts and deletions of its keys. */
+/** Tests one store on one disk, and tracks which puts and deletes it has acknowledged. */
 class Trial {
   readonly #context: Context;
   readonly #program: string;
@@ -160,7 +161,10 @@ class Trial {
     }
   }
 
-  /** Long enough to use up the first segment of the journal and to continue in its space. */
+  /**
+   * Makes the last round long enough to fill the journal's first segment and keep writing after
+   * that.
+   */
   #lastRound(): Pick<Work, 'forMs' | 'goal'> {
     if (this.#context.long) return { forMs: 30_000 };
     const segment = this.#kind === 'ext4' ? 1 : 2;
@@ -174,7 +178,8 @@ class Trial {
     }
     former.signal('SIGSTOP');
     const next = await this.#open(ownerOf(this.#path)?.socket).catch((error: unknown) => {
-      // The first takeover uses the reserve. Others may need the space of a process that is stopped.
+      // The first takeover must succeed, using the store's reserved space. Later ones may have to
+      // wait for the paused process to free some.
       if (this.#takeovers === 0) throw error;
       this.#waits++;
     });
@@ -210,7 +215,7 @@ function add(sums: Record<string, number>, counts: Counts): void {
   for (const [name, count] of Object.entries(counts)) sums[name] = (sums[name] ?? 0) + count;
 }
 
-/** The process that has the store open. */
+/** Controls the child process that has the store open. */
 class Load {
   readonly #child: ChildProcess;
   #answer: ((counts: Counts | Error) => void) | undefined;
@@ -232,7 +237,7 @@ class Load {
     });
   }
 
-  /** Rejects when the store cannot be opened. */
+  /** Starts the process, and rejects if it can't open the store. */
   static async open(
     program: string,
     args: readonly string[],
@@ -246,7 +251,7 @@ class Load {
   ask(command: Command): Promise<Counts> {
     this.#child.stdin!.write(`${JSON.stringify(command)}\n`);
     const answer = this.#next();
-    // The process may be killed before it answers.
+    // Avoid an unhandled rejection if the process is killed before it responds.
     answer.catch(() => {});
     return answer;
   }
@@ -279,8 +284,8 @@ class Load {
 }
 
 /**
- * Simulates another program. It occupies a quarter of the disk from the start, then takes every
- * free byte, and now and then releases those for a moment.
+ * Simulates another program that fills the disk. It starts with a quarter of the disk, and then
+ * takes every free byte, occasionally giving those back for a moment.
  */
 class DiskHog {
   fills = 0;

@@ -31,8 +31,8 @@ const CALLS = [
 ] as const;
 const SYNC_THREADS: readonly SyncThread[] = ['pool', 'main'];
 /**
- * The thread pool makes its calls on these files late, after as many calls of the main thread. They
- * need their own counts.
+ * System calls that the thread pool makes, and the files it makes them on. We target these
+ * separately, because the main thread would otherwise reach each call number first.
  */
 const POOL_CALLS = ['pwrite64', 'fdatasync'] as const;
 const POOL_FILES = [
@@ -41,12 +41,15 @@ const POOL_FILES = [
   'draft-journal-2-2',
   'draft-journal-2-3',
 ];
-/** Puts of the previous owner, before the script and after it. */
+/**
+ * How many puts the previous owner makes before the takeover, and the index of its one put
+ * afterward.
+ */
 const FORMER_PUTS = 5;
 const LATE_PUT = 1_000_000;
 
 /**
- * Small enough that a few hundred transactions change segments and write checkpoints many times.
+ * Small enough that a few hundred transactions switch segments and write checkpoints many times.
  */
 const SIZES: WriterOptions = {
   segmentBytes: SMALL_SEGMENT_BYTES,
@@ -57,7 +60,7 @@ interface Point {
   readonly call: string;
   readonly index: number;
   readonly syncThread: SyncThread;
-  /** Counts only calls on this file. */
+  /** If set, only system calls on this file are counted. */
   readonly file?: string;
 }
 
@@ -144,8 +147,9 @@ class KillTest {
   }
 
   /**
-   * Kills at the first call, then at the second, and so on, until the script completes without a kill. Returns the number
-   * of kills. After the tenth, the short form leaves calls out: those of a new store mostly write zeros.
+   * Kills the process at its first system call, then at its second, and so on, until the script
+   * completes. Returns the number of kills. A short run skips most calls after the tenth, because a
+   * new store spends them writing zeros.
    */
   async killAtEach(
     one: Omit<Point, 'index'>,
@@ -160,8 +164,8 @@ class KillTest {
   }
 
   /**
-   * Lets a process take over the store from this one and kills it at `point`. Returns false if the
-   * script completed.
+   * Starts a process that takes over our store, and kills it at `point`. Returns false if its
+   * script completed first.
    */
   async takeOver(point: Point, ack: Script['ack'], tally: Tally): Promise<boolean> {
     const path = this.#directory();
@@ -170,7 +174,8 @@ class KillTest {
     for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.write(`key/${i}`));
     const ran = await this.#run(path, point, { ack, unresponsiveSocket: ownerOf(path)!.socket });
     for (const [index, revision] of ran.acknowledged) acknowledged.set(index, revision);
-    // This backend still owns the store if the other process was killed before its lock request.
+    // This write can succeed, because we still own the store if the other process was killed before
+    // it took over.
     const late = await former.write(`key/${LATE_PUT}`).catch(() => undefined);
     if (late !== undefined) acknowledged.set(LATE_PUT, late);
     await former.close();
@@ -182,7 +187,7 @@ class KillTest {
   async create(point: Point, tally: Tally): Promise<boolean> {
     const path = this.#directory();
     const ran = await this.#run(path, point, { ack: 'after' });
-    // The next process to open the store completes the creation.
+    // The next process to open a half-created store must finish creating it.
     const opened = await LocksWriter.open(path).catch((error: Error) => error);
     if (opened instanceof Error) this.#context.log(opened.message);
     else await opened.close();
@@ -236,7 +241,7 @@ class KillTest {
   }
 }
 
-/** Returns whether the process was killed. Throws if it has failed by itself. */
+/** Returns whether the process was killed. Throws if it crashed by itself. */
 function countKill({ ended, signal, stderr }: RunResult, tally: Tally): boolean {
   if (ended) return false;
   if (signal !== 'SIGKILL') throw new Error(`the process ended without a kill: ${stderr}`);

@@ -112,11 +112,13 @@ interface Load {
   /** The process under test, and the command that wraps it. */
   readonly program: string;
   readonly prefix: readonly string[];
-  /** The time from the first acknowledgement to the power cut. */
+  /** The time from the first acknowledged write to the power failure. */
   readonly afterMs: number;
 }
 
-/** Runs one load on a new image, cuts the power, and verifies the copy. */
+/**
+ * Runs the workload on a new disk image, simulates a power failure, and verifies the copied image.
+ */
 async function cut(context: Context, load: Load, tally: Tally): Promise<void> {
   const image = join(context.scratch, 'disk.img');
   const copy = join(context.scratch, 'crash.img');
@@ -126,8 +128,8 @@ async function cut(context: Context, load: Load, tally: Tally): Promise<void> {
   mkdirSync(crash, { recursive: true });
   must('truncate', '-s', String(IMAGE_BYTES), image);
   must('mkfs.ext4', '-q', '-F', image);
-  // Disables periodic commits of the file system's journal, because one could happen during the
-  // copy.
+  // Postpone ext4's periodic journal commit, because it could otherwise happen while we copy the
+  // image.
   must('mount', '-o', 'loop,commit=300', image, disk);
   try {
     const acknowledged = await runLoad(disk, load, () =>
@@ -157,7 +159,8 @@ async function cut(context: Context, load: Load, tally: Tally): Promise<void> {
 }
 
 /**
- * Runs the load, stops it, and takes the copy. Returns the writes that were acknowledged before.
+ * Runs the workload, pauses it, and copies the image. Returns the writes that were acknowledged
+ * before the copy.
  */
 async function runLoad(
   disk: string,
@@ -177,7 +180,8 @@ async function runLoad(
   const running = start(program, script, prefix);
   try {
     while (running.acknowledged.size === 0 && running.child.exitCode === null) await pause(5);
-    // This file is synced early, because its sync makes other data durable, too.
+    // Sync this file early, because syncing it also flushes other files, which could hide a missing
+    // sync.
     touch(join(disk, 'synced'), true);
     await pause(afterMs);
     touch(join(disk, 'unsynced'), false);
@@ -194,9 +198,10 @@ async function runLoad(
 }
 
 /**
- * Waits until no thread of the process group runs or waits for the disk. A thread inside a write or
- * sync stops only at the end of the call. A copy taken before would mix two moments, which a power
- * cut cannot do. (Under a stopped strace, idle threads stay asleep instead of stopping.)
+ * Waits until no thread in the process group is running or waiting for the disk. A thread that's
+ * inside a write or sync only stops when that call returns, and copying before then would mix two
+ * points in time, which a real power failure can't do. We don't wait for the "stopped" state,
+ * because idle threads stay asleep when strace is stopped.
  */
 async function waitUntilStopped(group: number): Promise<void> {
   const giveUpAt = performance.now() + STOP_MS_MAX;
@@ -216,7 +221,7 @@ function threadStates(group: number): string[] {
         states.push(fieldsOf(`/proc/${pid}/task/${task}/stat`)[0]!);
       }
     } catch {
-      // The thread has ended.
+      // The thread exited while we were reading its state.
     }
   }
   return states;
@@ -233,7 +238,10 @@ function fieldsOf(path: string): string[] {
 
 const TOUCHED_BYTES = 100;
 
-/** Checks the contents, because a sync of another file may have stored the name alone. */
+/**
+ * Checks the file's size too, because syncing another file may have persisted just this file's
+ * name.
+ */
 function isComplete(path: string): boolean {
   return existsSync(path) && statSync(path).size === TOUCHED_BYTES;
 }

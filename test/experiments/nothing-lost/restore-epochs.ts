@@ -50,7 +50,7 @@ async function run(context: Context): Promise<Report> {
     }
     await backend.close();
     if (random.chance(0.2)) copies.push(copyTo(path, join(context.scratch, `copy-${round}`)));
-    // Picks any copy or backup, possibly one that was used before.
+    // Pick any earlier copy or backup, even one that was already restored.
     if (copies.length > 0 && random.chance(0.6)) {
       const older = random.pick(copies);
       if (random.chance(0.5)) {
@@ -88,7 +88,7 @@ function copyTo(from: string, to: string): string {
   return to;
 }
 
-/** Replaces the contents of a directory, and not the files that both have. */
+/** Restores a directory by overwriting its files in place, so that they keep their inodes. */
 function writeInto(path: string, older: string): void {
   for (const name of readdirSync(path)) {
     if (!existsSync(join(older, name))) rmSync(join(path, name));

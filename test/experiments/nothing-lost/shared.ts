@@ -20,7 +20,7 @@ import { type Acknowledged, nowMs, WorkerPool } from './shared/worker-pool.ts';
 const PROCESSES = 4;
 const TTL_MS = 1_500;
 const TAKEOVER_MS_MAX = 1_000;
-/** A takeover that takes longer counts as missing. */
+/** We consider a takeover to have failed if it takes longer than this. */
 const TIMEOUT_MS = 20_000;
 /** The time between faults, which lets every process get back to work. */
 const PAUSE_MS = 400;
@@ -72,7 +72,10 @@ async function kill(workers: WorkerPool, pid: number): Promise<number> {
   return (await within(next, 'takeover')) - killedAtMs;
 }
 
-/** Stops the owner until another process's write is acknowledged. */
+/**
+ * Pauses the directory's owner until another process has a write acknowledged, and returns how long
+ * that took.
+ */
 async function stopOwner(workers: WorkerPool, pid: number): Promise<number> {
   process.kill(pid, 'SIGSTOP');
   const stoppedAtMs = nowMs();
@@ -85,8 +88,8 @@ async function stopOwner(workers: WorkerPool, pid: number): Promise<number> {
 }
 
 /**
- * Stops a holder past its lease, between its last check and its write. The holder is not the owner
- * of the directory.
+ * Pauses a lock holder between its last check and its write, until its lease has expired. It picks
+ * a process that doesn't own the directory.
  */
 async function stopHolder(workers: WorkerPool, directory: string): Promise<void> {
   const stopped = new Promise<number>((resolve) => {
@@ -171,7 +174,7 @@ function summarize(takeovers: readonly number[]): {
   return { median: at(Math.floor(sorted.length / 2)), max: at(sorted.length - 1) };
 }
 
-/** Returns the acknowledged keys that are missing or have another revision. */
+/** Lists the acknowledged writes that are missing or have the wrong revision. */
 async function lostWrites(
   directory: string,
   acknowledged: readonly Acknowledged[],

@@ -17,11 +17,14 @@ import { inParallel } from './durability/in-parallel.ts';
 import { type Running, start, strace, verify } from './durability/supervisor.ts';
 
 const CALLS = ['pwrite64', 'fdatasync', 'fsync', 'rename', 'unlink', 'symlink'] as const;
-/** For these files, strace counts every call, and not only those of the busiest thread. */
+/**
+ * Files that we target separately. strace counts calls per thread, so otherwise we'd only hit the
+ * calls of the busiest thread.
+ */
 const FILES = ['draft-checkpoint-2', 'draft-journal-2-0', 'journal-2-1', 'journal-2-2'];
 const PUTS = 5;
 const CHECKS = 4;
-/** Node.js starts more threads than this. With fewer, the program has not started. */
+/** Node.js starts more threads than this, so a process with fewer is still starting up. */
 const THREADS_MIN = 5;
 const SIZES: WriterOptions = {
   segmentBytes: SMALL_SEGMENT_BYTES,
@@ -97,7 +100,10 @@ class TakeoverTest {
     this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
   }
 
-  /** Runs three owners in succession and stops the second. Returns false if it completed before. */
+  /**
+   * Runs three owners in succession, and pauses the second. Returns false if it finished before
+   * reaching `point`.
+   */
   async stop(point: Point, ignoresTakeover: boolean, tally: Tally): Promise<boolean> {
     const path = join(this.#context.scratch, `store-${this.#runs++}`);
     const acknowledged = new Map<number, number>();
@@ -112,10 +118,10 @@ class TakeoverTest {
     });
     await putAll(third, 10_000, acknowledged);
     const before = second.acknowledged.size;
-    // strace may miss a signal that arrives while it stops the other threads, so it is sent
-    // repeatedly.
+    // Keep sending SIGCONT, because strace may miss a signal that arrives while it's stopping other
+    // threads.
     const waking = setInterval(() => second.signal('SIGCONT'), 20);
-    // The successor continues at the same time and writes checkpoints.
+    // The new owner keeps writing, including checkpoints, while the old owner resumes.
     await putAll(third, 20_000, acknowledged, 40);
     await second.finished;
     clearInterval(waking);
@@ -172,10 +178,10 @@ async function putAll(
   }
 }
 
-/** Waits until the process is stopped or has exited. */
+/** Waits until the process is paused or has exited, and returns true if it's paused. */
 async function hasStopped({ child }: Running): Promise<boolean> {
-  // strace stops each thread briefly at every call. Only several checks in a row prove that the
-  // signal has stopped all.
+  // strace briefly stops each thread at every system call, so it takes several checks in a row to
+  // be sure that the process is really paused.
   for (let checks = 0; child.exitCode === null && child.signalCode === null;) {
     checks = isStopped(child.pid!) ? checks + 1 : 0;
     if (checks === CHECKS) return true;
@@ -193,7 +199,7 @@ function isStopped(strace: number): boolean {
     const states = threads.map((thread) => stateOf(`/proc/${child}/task/${thread}/stat`));
     return states.length >= THREADS_MIN && states.every((state) => state === 'T' || state === 't');
   } catch {
-    // The process has not started, or has exited.
+    // The process hasn't started yet, or has already exited.
     return false;
   }
 }

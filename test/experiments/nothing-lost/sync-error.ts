@@ -19,17 +19,20 @@ const CALLS = ['pwrite64', 'fdatasync', 'fsync', 'rename', 'unlink', 'symlink'] 
 const ERRORS = ['EIO', 'ENOSPC'] as const;
 const SYNC_THREADS: readonly SyncThread[] = ['pool', 'main'];
 const PUTS = 50;
-/** The fourth file is removed after about 110 puts. All other fourth calls come much earlier. */
+/**
+ * It takes about 110 puts to reach the fourth `unlink`. The other system calls reach their fourth
+ * call much sooner.
+ */
 const PUTS_FOR_UNLINK = 150;
 /**
- * The system calls that fail in a short run. A process creates only one symbolic link, and its
- * third rename turns a file into a checkpoint.
+ * A short run normally fails the fourth call of each kind, and these are the exceptions. A process
+ * only creates one symlink, and its third rename is the one that completes a checkpoint.
  */
 const FEW: { readonly [call: string]: readonly number[] | undefined } = {
   symlink: [1],
   rename: [3, 4],
 };
-/** A process that runs longer counts as hanging. */
+/** We consider the process hung if it runs for longer than this. */
 const RUN_MS_MAX = 100_000;
 const SIZES: WriterOptions = {
   segmentBytes: SMALL_SEGMENT_BYTES,
@@ -89,8 +92,7 @@ async function run(context: Context): Promise<Report> {
     failureTest.run(failure, 'after', tally),
   );
   const control = newTally();
-  // Opening syncs the last batch of the previous owner, the new segment, the first batch and the
-  // file "epoch".
+  // Start at the fourth sync, because the earliest ones are part of opening the store.
   for (const when of ['4', '5', '6', '7', '8', '9']) {
     if (control.lost > 0 && !context.long) break;
     const failure = { call: 'fdatasync', error: 'EIO', when, syncThread: 'main' } as const;
@@ -137,7 +139,7 @@ function* allFailures(): Generator<Failure> {
   }
 }
 
-/** Alternates between the errors, and between the threads. */
+/** Lists the failures for a short run, alternating between error codes and between threads. */
 function* fewFailures(): Generator<Failure> {
   const calls = CALLS.flatMap((call) => (FEW[call] ?? [4]).map((index) => ({ call, index })));
   for (const [i, { call, index }] of calls.entries()) {
@@ -195,7 +197,10 @@ class FailureTest {
   }
 }
 
-/** Exit code 9 means that the store could not be opened, which the process has reported. */
+/**
+ * Checks whether the process crashed. Exit code 9 doesn't count, because it means that the process
+ * reported that it couldn't open the store.
+ */
 function hasDied({ ended, errors, signal, code }: RunResult): boolean {
   return signal !== null || (code !== 0 && code !== 9) || (!ended && errors.length === 0);
 }

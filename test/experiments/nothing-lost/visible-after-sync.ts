@@ -19,7 +19,9 @@ export const experiment: Experiment = {
   run,
 };
 
-/** The kinds of delay: before a sync, after it, and after a batch was written but not yet synced. */
+/**
+ * Where we inject a delay: before a sync, after a sync, and between a batch's write and its sync.
+ */
 const DELAYS = [
   ['fdatasync', 'delay_enter'],
   ['fdatasync', 'delay_exit'],
@@ -55,7 +57,7 @@ let runs = 0;
 function measure({ scratch }: Context, mode: string, call: string, kind: string): VisibilityTimes {
   const path = join(scratch, `store-${runs++}`);
   const [command, ...flags] = [
-    // Delays only calls on this file, because opening a store makes many others.
+    // Only delay calls on the journal, because opening a store makes many others.
     ...strace(call, `${kind}=${DELAY_MS * 1_000}`, join(path, 'journal-1-1')),
     process.execPath,
     bundled('test/experiments/nothing-lost/durability/visibility.ts'),

@@ -36,7 +36,10 @@ import { Fleet } from './chaos/fleet.ts';
 
 const BANKS = ['postgres', 'mysql', 'mongodb', 'mongodb-cluster'] as const;
 type BankName = (typeof BANKS)[number];
-/** So many follow each other that some meet an open transaction. */
+/**
+ * MongoDB's primary steps down this many times in a row, so that it's likely to interrupt an open
+ * transaction.
+ */
 const STEP_DOWNS = 4;
 const LONG_SECONDS = 300;
 /**
@@ -98,7 +101,10 @@ async function startBank(
   return { ...(await openBank(context, 'mongodb', cluster.url)), store: 'mongodb', faults };
 }
 
-/** Every event in `events` must occur. Throws if the workload doesn't resume after a fault. */
+/**
+ * Runs the workload through every fault, and throws if it doesn't resume after one. The caller
+ * checks that every count in `events` is above zero.
+ */
 async function runGuarded(
   context: Context,
   backend: RunningBackend,

@@ -75,7 +75,8 @@ export const experiment: Experiment = {
       await withBackend(context, target, async ({ url }, own) => {
         const name = withoutCredentials(target);
         await check(name, await openShared(own, url));
-        // A URL has used ioredis. A client cannot take the options in a query.
+        // The URL above used ioredis, so test node-redis too. Skip URLs with a query string,
+        // because a client object can't carry those options.
         if (/^rediss?:[^?]*$/.test(url))
           await check(`${name}, node-redis`, await openShared(own, createClient({ url })));
       });
@@ -95,7 +96,7 @@ async function openShared(
   target: BackendTarget,
 ): Promise<OpenBackendFixture> {
   const [backend, other] = [await openBackend(target), await openBackend(target)];
-  // Backends do not keep the process running.
+  // Keep the process alive, because an open backend doesn't.
   const timer = setInterval(() => {}, 1_000);
   cleanup(() =>
     other
@@ -112,7 +113,10 @@ async function openShared(
   });
 }
 
-/** The adapter runs in the client, so its messages are those to etcd. */
+/**
+ * Opens the etcd adapter on a fake etcd. The adapter runs in the client, so we inject the faults
+ * between it and etcd.
+ */
 function openOverFaultyKv(seed: number, faults: { count: number }): OpenBackendFixture {
   const random = seededRandom(seed);
   const rule: KvRule = () => {

@@ -25,7 +25,7 @@ import {
 
 const LONG_ROUNDS = 30;
 const PATIENCE_MS = 60_000;
-/** keepalived replaces a master after 3.6 s without announcements. */
+/** How long to wait for keepalived, which replaces its master after 3.6 s without a heartbeat. */
 const MASTER_DOWN_MS = 5_000;
 
 export const NEEDS = { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' } as const;
@@ -76,7 +76,10 @@ export interface Setup {
   readonly client: GatewayClient;
   readonly holdfast: Gateway;
   readonly keepalived: Gateway;
-  /** The times in ms from a fault until the packets of the client reach the other router. */
+  /**
+   * For each gateway, how many milliseconds it took after each fault until the client's packets
+   * reached the other router.
+   */
   readonly takeovers: ReadonlyMap<Gateway, number[]>;
 }
 
@@ -101,11 +104,11 @@ export async function startRouters(context: Context): Promise<Setup> {
 
 export interface Fault {
   readonly name: string;
-  /** Cuts connections; `leader` is the router with the address of `holdfast`. */
+  /** Partitions the network. `leader` is the router that holds Holdfast's address. */
   readonly cut?: (hosts: HostCluster, leader: number) => void;
-  /** Goes to the processes that keep the address, on the router that has it. */
+  /** A signal to send to the processes that manage each address, on the router that holds it. */
   readonly signal?: 'SIGSTOP' | 'SIGKILL';
-  /** The leader can still reach the witness, so it keeps leading. */
+  /** True if the leader can still reach the tiebreaker, so we don't expect a takeover. */
   readonly isHarmless?: boolean;
 }
 
@@ -123,7 +126,10 @@ export const FAULTS: readonly Fault[] = [
   { name: 'the leader crashes', signal: 'SIGKILL' },
 ];
 
-/** Returns for both gateways whether two routers had the address at the same time. */
+/**
+ * Injects one fault. Returns, for Holdfast and for keepalived, whether both routers held the
+ * address at once.
+ */
 export async function runRound(
   setup: Setup,
   fault: Fault,
@@ -170,7 +176,9 @@ async function repair(
   }
 }
 
-/** Resolves with the router that has the address, when only one has it and the client uses that one. */
+/**
+ * Waits until exactly one router holds the address and the client is using it. Returns that router.
+ */
 export async function onlyHolder({ log, client }: Setup, { address }: Gateway): Promise<number> {
   const isSettled = async (): Promise<boolean> => {
     const holders = log.holders(address);
@@ -192,7 +200,7 @@ async function takeover(
     await eventually(isDone, `${gateway.address} on the other router`, patienceMs);
     takeovers.get(gateway)!.push(Math.round(performance.now() - faultAtMs));
   } catch (error) {
-    // keepalived may keep its master.
+    // Only Holdfast has to fail over, because keepalived may keep the same master.
     if (patienceMs === PATIENCE_MS) throw error;
   }
 }

@@ -181,7 +181,10 @@ async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Po
   };
 }
 
-/** Each side waits for longer than the duration of the other, which is 4 s. */
+/**
+ * Checks that our candidate and client-go's wait for each other. Each has to wait 6 s, which is
+ * longer than the other's lease.
+ */
 async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   await using locks = await connectKubernetes({
     kubeConfig: cluster.loadConfig(),
@@ -207,7 +210,10 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   return { 'client-go and our candidate wait for each other': true };
 }
 
-/** The new cluster has an empty etcd, whose revisions restart at 1. */
+/**
+ * Rebuilds the cluster on an empty etcd, whose revisions restart at 1. The guard must reject the
+ * new tokens until we set `tokenOffset`.
+ */
 async function rebuild(cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
     await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });

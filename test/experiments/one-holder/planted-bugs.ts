@@ -8,7 +8,7 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { PLANTED_BUGS } from '../../suites/simulation/planted-bugs.ts';
 import { runScenario } from '../../suites/simulation/scenario.ts';
 
-/** Far more than the rarest bug needs, which the report shows. */
+/** How many seeds to try for each bug. It's far more than any bug needs, as the report shows. */
 const SEEDS_MAX = 400;
 const TTLS = 16;
 

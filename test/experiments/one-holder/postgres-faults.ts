@@ -32,9 +32,9 @@ const PATIENCE_MS = 40_000;
 interface World {
   readonly context: Context;
   readonly workers: WorkerPool;
-  /** The address of the present primary. */
+  /** Forwards connections to the current primary. */
   readonly proxy: TcpProxy;
-  /** Records that a promoted standby did not have. */
+  /** Acknowledged records that hadn't reached a standby when it was promoted. */
   readonly lostInFailovers: Set<string>;
   server: Postgres;
 }
@@ -73,7 +73,7 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
   const rounds = context.long ? 8 : 1;
   let wrongEpochs = 0;
   for (let round = 0; round < rounds; round++) {
-    // Each fault throws unless it has had its effect.
+    // Each of these functions throws if its fault didn't take effect.
     for (const fault of [pauseHolder, killBackend, restartServer, failOver]) {
       const epoch = await query(world, 'select epoch from holdfast.meta');
       await fault(world);
@@ -120,7 +120,10 @@ async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<R
   };
 }
 
-/** Waits for more records than could already have been in flight. */
+/**
+ * Waits for more acknowledged records than could already have been in flight, to prove that the
+ * workload is running.
+ */
 function waitForProgress({ workers: { tally } }: World): Promise<void> {
   const wanted = tally.acknowledged.length + 2 * CLIENTS;
   return eventually(() => tally.acknowledged.length >= wanted, 'the work to go on', PATIENCE_MS);
@@ -143,7 +146,10 @@ async function pauseHolder({ workers }: World): Promise<void> {
   await eventually(() => workers.tally.refused > refused, 'a stale write', PATIENCE_MS);
 }
 
-/** The server then ends all other backends, and recovers. */
+/**
+ * Kills one PostgreSQL backend process, which makes the server terminate the others and run crash
+ * recovery.
+ */
 async function killBackend(world: World): Promise<void> {
   const checkpointer = "select pid from pg_stat_activity where backend_type = 'checkpointer'";
   const before = await query(world, checkpointer);

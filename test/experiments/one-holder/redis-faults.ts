@@ -82,11 +82,11 @@ async function runWithSentinel(context: Context, setup: Setup, trials: Trials): 
 }
 
 class Trials {
-  /** Follows the names of the next faults in the report. */
+  /** Appended to the names of the following faults in the report. */
   suffix = '';
   readonly #context: Context;
   readonly #pool: pg.Pool;
-  /** In all, and for each fault. */
+  /** The damage that each library suffered, in total and for each fault. */
   readonly #harm: Record<Side, Record<string, number>> = { holdfast: {}, redlock: {} };
   readonly #backendIds = new Set<string | undefined>();
   #tokensFallen = 0;
@@ -141,7 +141,7 @@ class Trials {
     };
   }
 
-  /** Returns their tokens. */
+  /** Records the backend IDs of the grants in `events`, and returns their tokens. */
   #noteGrants(events: readonly Event[]): number[] {
     const grants = events.filter((event) => event.type === 'granted');
     for (const { backendId } of grants) this.#backendIds.add(backendId);
@@ -169,7 +169,8 @@ class Trials {
 }
 
 async function delayHolders(fleet: Fleet): Promise<void> {
-  // Their grants are then newer than the start of a lag.
+  // Let each holder write once first, so that it takes its next lock after replication has started
+  // to lag.
   await fleet.waitFor('written', 1, 'holder');
   fleet.tellHolders('delay');
   await fleet.waitFor('delayed', 1, 'holder');

@@ -30,18 +30,18 @@ export const experiment: Experiment = {
 };
 
 /**
- * Only limits how many rounds start at once. More can be in progress, because a round mostly waits
- * for a lease to expire.
+ * How many rounds may be starting at once. More can be in progress, because a round spends most of
+ * its time waiting for a lease to expire.
  */
 const STARTS_AT_ONCE = 6;
 const START_MS_MAX = 600_000;
 const HOUR_SECONDS = 3_600;
-/** Ends only with SIGKILL. */
+/** A shell script that records its PID and then runs forever, ignoring SIGTERM. */
 const WORK = `trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.5; done`;
 const INCREMENT = 'n=$(cat number); sleep 0.01; echo $((n + 1)) > number';
 
 type Fault = 'SIGSTOP' | 'SIGKILL';
-/** Starts a program that runs a script while it holds the lock of the directory. */
+/** Starts a program that runs a script while holding the lock named after `directory`. */
 type Start = (directory: string, url: string, script: string) => ChildProcess;
 
 interface Round {
@@ -100,7 +100,7 @@ async function run(context: Context): Promise<Report> {
   };
 }
 
-/** Resolves when the command works. */
+/** Starts a round, and resolves once its command is running. */
 async function begin(context: Context, name: string, url: string, start: Start): Promise<Round> {
   const directory = join(context.scratch, name);
   const pidFile = join(directory, 'pid');
@@ -113,13 +113,16 @@ async function begin(context: Context, name: string, url: string, start: Start):
   const hasEnded = (): boolean => holder.exitCode !== null;
   await eventually(() => hasEnded() || existsSync(pidFile), 'the command', START_MS_MAX);
   if (!hasEnded()) return { directory, url, holder };
-  // On a very busy machine, it may lose the lock before the command has started.
+  // On a very busy machine, the holder may lose the lock before its command starts, so try again.
   rmSync(pidFile, { force: true });
   context.log(`${name}: ended with ${holder.exitCode} before the fault, and starts again`);
   return await begin(context, name, url, start);
 }
 
-/** Returns whether the command is alive when the next holder gets the lock. */
+/**
+ * Injects the fault, and returns whether the command is still alive when the next holder gets the
+ * lock.
+ */
 async function survives({ directory, url, holder }: Round, fault: Fault): Promise<boolean> {
   holder.kill(fault);
   const locks = await connect(url, { waitTimeout: '1h', log: () => {} });
@@ -136,7 +139,7 @@ function pidIn(directory: string): number {
 
 function isRunning(directory: string): boolean {
   try {
-    // The PID may have been reused by another process. Zombies don't have a working directory.
+    // Check the working directory, because the PID may belong to a zombie or have been reused.
     return readlinkSync(`/proc/${pidIn(directory)}/cwd`) === directory;
   } catch {
     return false;
@@ -157,11 +160,14 @@ function startRun(directory: string, url: string, script: string, env = process.
   });
 }
 
-/** Processes with this environment add the number in the file `clock` to the wall clock. */
+/**
+ * Returns an environment in which libfaketime shifts the wall clock by the number of seconds in the
+ * `clock` file.
+ */
 function ownClock(directory: string): NodeJS.ProcessEnv {
   return {
     ...process.env,
-    // The loader replaces $LIB.
+    // The dynamic linker expands $LIB to this platform's library folder.
     LD_PRELOAD: '/usr/$LIB/faketime/libfaketimeMT.so.1',
     FAKETIME_TIMESTAMP_FILE: join(directory, 'clock'),
     FAKETIME_NO_CACHE: '1',

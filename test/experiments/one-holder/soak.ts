@@ -30,12 +30,17 @@ const LISTS = ['orders', 'relay', 'imports', 'reports'];
 const BOUNDED: readonly Figure[] = ['heap, kB', 'backend, kB', 'backend, entries'];
 const GROWTH_MAX = 1.2;
 const LONG_SECONDS = 1_800;
-/** The control ends when its heap has grown so much, which takes longer on a busy machine. */
+/**
+ * The control runs until its heap has grown by this factor, which takes longer on a busy machine.
+ */
 const CONTROL_FACTOR = 3;
 const CONTROL_MS_MAX = 180_000;
-/** Longer than any hold or pause, and short enough that the guard's tables reach their full size in the first third. */
+/**
+ * How long the guard retains its rows. That's longer than any lock is held or any process is
+ * paused, but short enough for the tables to reach their full size in the first third of the run.
+ */
 const KEEP_MS = 120_000;
-/** The longest quiet time between two faults in the long form. */
+/** The longest gap between two faults in a long run. */
 const QUIET_MS_MAX = 20_000;
 
 export const experiment: Experiment = {
@@ -65,9 +70,9 @@ interface Application {
   readonly bank: Bank;
   readonly fleet: Fleet;
   readonly recording: Recording;
-  /** By list, the entries of which a process was told that they are stored. */
+  /** For each list, the entries that a worker was told had been stored. */
   readonly confirmed: ReadonlyMap<string, ReadonlySet<Entry>>;
-  /** Ends the recording, and returns its period. */
+  /** Stops recording, and returns the period that was recorded. */
   stopRecording(): Promise<Period>;
 }
 
@@ -154,7 +159,7 @@ async function startApplication(
   return { bank, fleet, recording, confirmed, stopRecording };
 }
 
-/** Throws if the workload doesn't resume after a fault. */
+/** Injects faults for the whole run, and throws if the workload doesn't resume after one. */
 async function makeFaults(
   { long, options, seed, log }: Context,
   backend: RunningBackend,
@@ -183,7 +188,8 @@ async function makeFaults(
   await makeUntil(1, all);
   const longTransaction = backend.url.startsWith('postgres:')
     ? await besideTransaction(backend.url, async () => {
-        // A restart of the backend would end the transaction.
+        // Only inject faults into the workers, because a backend restart would abort the long
+        // transaction.
         await make('kill');
         await makeUntil(2, Object.keys(fleet.faults));
       })
@@ -201,7 +207,7 @@ async function besideTransaction(url: string, work: () => Promise<void>): Promis
     await client.query('begin isolation level repeatable read; select pg_current_xact_id()');
     const fromMs = performance.now();
     await work();
-    // Fails if the transaction has not lasted.
+    // The commit fails if the transaction didn't stay open the whole time.
     await client.query('commit');
     return { fromMs, toMs: performance.now() };
   } finally {

@@ -89,7 +89,7 @@ async function strike(
   };
   await FAULTS[fault]!(world, { load, victims, aim });
   const results = await Promise.all(caught.map((run) => fleet.finish(run)));
-  // A lease can survive a server fault, but a transaction can't.
+  // A lease may survive a server fault. A transaction can't, and nothing survives a long pause.
   const mustFail = caught.filter(({ job }) => job.kind === 'withLock' || fault === 'pause');
   if (mustFail.some(isAcknowledged)) throw new Error(`a holder has outlasted the ${fault}`);
   await load.waitForProgress(`after a ${fault}`);
@@ -98,7 +98,10 @@ async function strike(
   context.log(`${fault} ${moment}: over after ${Math.round(performance.now() - sinceMs)} ms`);
 }
 
-/** Each way to hold a name must commit on each route, and at each isolation level that it has. */
+/**
+ * Counts the commits for each way of holding a lock. Each must commit with and without PgBouncer,
+ * at every isolation level that it supports.
+ */
 function countCommits(runs: readonly Run[]): { counts: Report['results']; isComplete: boolean } {
   const counts: Record<string, string> = {};
   let isComplete = true;

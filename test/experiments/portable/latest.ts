@@ -61,17 +61,21 @@ async function run(context: Context): Promise<Report> {
   return { ok: ok && broke, results, control: { broke, 'with a changed Knex': failure ?? output } };
 }
 
-/** Returns the installed versions. Where two majors of a client are tested, only the newer one is replaced. */
+/**
+ * Installs the latest clients, and returns their versions. If we test two major versions of a
+ * client, only the newer one is replaced.
+ */
 async function installNewest(copy: Copy): Promise<Record<string, string>> {
   const clients = readTestedClients().map((one) => ({ ...one, ...findPins(one.name).at(-1)! }));
   const specs = clients.map(
     ({ name, alias }) => `${alias === name ? '' : `${alias}@npm:`}${name}@latest`,
   );
-  // The generator must match `@prisma/client`. Its own newest version generates another client.
+  // Install the `prisma` generator at the same version as `@prisma/client`, because its own latest
+  // version generates a different client.
   const prisma = execFileSync('npm', ['view', '@prisma/client', 'version'], {
     timeout: STEP_MS_MAX,
   });
-  // The ranges of optional peers lag behind new releases, and must not hold those back.
+  // Use `--force`, because optional peer ranges lag behind new releases and would block them.
   const flags = ['--save-dev', '--force', '--ignore-scripts', '--no-audit', '--loglevel=error'];
   const { hasPassed, output } = await copy.run('npm', [
     'install',
@@ -94,7 +98,7 @@ interface Copy {
 }
 
 function copyRepository({ scratch, cleanup }: Context): Copy {
-  // Servers run as other users.
+  // Open up the folder's permissions, because the servers run as other users.
   chmodSync(scratch, 0o755);
   const folder = join(scratch, 'repository');
   const files = String(execFileSync('git', ['ls-files', '-coz', '--exclude-standard'])).split('\0');

@@ -54,7 +54,7 @@ export const experiment: Experiment = {
       const page = readFileSync(`docs/${tutorial}.md`, 'utf8');
       const run = (text: string) => follow(context, text, platform);
       if (refusal) {
-        // The pipe would hide the exit code, and with it the error.
+        // Remove the tutorial's pipe, which would hide the exit code and therefore the error.
         const error = (await run(page.replace(' | sort', '; wait'))) ?? 'it has worked';
         record(`${name} is refused with the remedy`, refusal.test(error) ? undefined : error);
         continue;
@@ -86,7 +86,10 @@ export const experiment: Experiment = {
   },
 };
 
-/** A `ttl` makes `withLock` take a lease. The idle limit is long, so that the successor has to end the paused transaction. */
+/**
+ * Changes the tutorial to use leases, by passing a `ttl` to `withLock`. It also sets a long
+ * `idleTimeout`, so that the successor has to abort the paused transaction itself.
+ */
 function withLeases(page: string): string {
   const changes = [
     ["return 'booked';\n  }", "return 'booked';\n  }, { ttl: '10s' }"],
@@ -96,7 +99,10 @@ function withLeases(page: string): string {
   return changes.reduce((text, [from, to]) => replaceOnce(text, from, to), locking!);
 }
 
-/** Returns the first error, or output that differs from the page. Each run has a new folder and a new server. */
+/**
+ * Follows a page in a new folder, with a new server. Returns the first error or unexpected output,
+ * if any.
+ */
 async function follow(
   { scratch }: Context,
   page: string,

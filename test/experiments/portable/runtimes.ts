@@ -97,7 +97,8 @@ async function installPackage(): Promise<void> {
     writeFileSync(join(PROJECT, name), text);
   }
   cpSync('test/experiments/portable/runtimes/program.mjs', join(PROJECT, 'program.mjs'));
-  // The version stays the same, so the tools could take an earlier build for this one.
+  // Remove the previous install and build. The version number doesn't change, so the tools could
+  // reuse stale copies.
   for (const name of ['node_modules/holdfast', '.next']) {
     rmSync(join(PROJECT, name), { recursive: true, force: true });
   }
@@ -130,7 +131,8 @@ async function inBundle(env: Environment): ReturnType<Runtime> {
 async function inRoute(env: Environment): ReturnType<Runtime> {
   const next = join(PROJECT, 'node_modules/.bin/next');
   await execute(next, ['build']);
-  // Away from the project, as in a container, the server has only the packages that the build has found.
+  // Move the server out of the project, as in a container, so that it only has the packages that
+  // the build traced.
   cpSync(join(PROJECT, '.next/standalone'), env.FOLDER, {
     recursive: true,
     verbatimSymlinks: true,
@@ -142,7 +144,7 @@ async function inRoute(env: Environment): ReturnType<Runtime> {
   });
   try {
     const signal = AbortSignal.timeout(STEP_MS_MAX);
-    // It prints its first line when it listens.
+    // The server prints its first line once it's listening.
     await Promise.race([once(server.stdout, 'data', { signal }), once(server, 'exit')]);
     const response = await fetch(`http://127.0.0.1:${port}`, { method: 'POST', signal });
     if (!response.ok) throw new Error(`the route answered ${response.status}`);

@@ -27,7 +27,10 @@ const PROJECTS: Readonly<Record<string, Project>> = {
   'NestJS 12, Vitest': { nest: '12' },
 };
 
-/** Each changes the files of the package, runs the tests whose names match, and expects this failure. */
+/**
+ * Each control edits the installed package, runs the matching tests, and expects them to fail with
+ * `harm`.
+ */
 const CONTROLS = {
   'without CommonJS': {
     from: '.cjs"\n',
@@ -115,7 +118,7 @@ async function createProject(folder: string, { nest, jest }: Project): Promise<v
   });
   write('tsconfig.json', {
     compilerOptions: {
-      // Projects from the time of Jest 29 have the older settings, with which ts-jest also checks the types.
+      // Jest 29 projects use the older settings, which also make ts-jest check the types.
       ...(jest === '29'
         ? { module: 'commonjs' }
         : { module: 'nodenext', isolatedModules: true, esModuleInterop: true }),
@@ -153,7 +156,7 @@ function runTests(
 ) {
   const report = join(folder, 'report.json');
   rmSync(report, { force: true });
-  // NestJS 12 consists of ES modules, which Jest can only require with this flag.
+  // NestJS 12 ships as ES modules, which Jest can only load with this flag.
   const flags = jest && nest === '12' ? ['--experimental-vm-modules'] : [];
   const runner = jest
     ? ['node_modules/jest/bin/jest.js', '--runInBand', '--verbose', '--json']
@@ -179,7 +182,10 @@ function runTests(
   return { passed, output: stdout + stderr };
 }
 
-/** Returns a function that undoes the change. */
+/**
+ * Replaces a string throughout the installed package, and returns a function that undoes the
+ * change.
+ */
 function changePackage(folder: string, from: string, to: string): () => void {
   const files = readdirSync(join(folder, 'node_modules/holdfast'), {
     recursive: true,

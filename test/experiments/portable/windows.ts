@@ -19,7 +19,10 @@ const ROUNDS = 100;
 const KILL_ROUND = 10;
 const COMMITS = 2 * ROUNDS + KILL_ROUND;
 
-/** Each resolves with undefined, or with what was not as expected. A control expects the harm. */
+/**
+ * Each check resolves to undefined if it passes, or to a description of the problem. A control
+ * passes if it shows the expected damage.
+ */
 type Checks = Record<string, () => Promise<string | undefined>>;
 
 export const experiment: Experiment = {
@@ -35,7 +38,8 @@ export const experiment: Experiment = {
     const project = join(wine.drive, 'my project');
     await installPacked(project, ['@holdfast/etcd', 'pg', 'ioredis']);
     cpSync(PROGRAMS, project, { recursive: true });
-    // Under Wine, Node.js does not see that a package is a link, and looks for its dependencies in the folders above.
+    // Under Wine, Node.js can't tell that a package is a symlink, so it looks for the package's
+    // dependencies in the project's parent folders.
     symlinkSync(resolve('node_modules'), join(wine.drive, 'node_modules'));
     const { only } = context.options;
     const runAll = async (checks: Checks): Promise<Record<string, boolean>> => {
@@ -102,7 +106,10 @@ function readTutorial(): string {
   return readFileSync('docs/start/one-machine.md', 'utf8');
 }
 
-/** One of three processes is killed between two files. Without the guard, its commit stays half done. */
+/**
+ * Kills one of three processes between writing two files. Without the guard, its commit stays half
+ * done.
+ */
 async function killWriter(
   wine: Wine,
   project: string,
@@ -115,7 +122,8 @@ async function killWriter(
     count(ROUNDS),
     count(ROUNDS),
   ]);
-  // The killed process may have been the last one, so another opens the folder.
+  // Open the folder once more to trigger recovery, in case the killed process was the last to use
+  // it.
   const failure = survivors.find(Boolean) ?? (await count(0));
   if (failure) return failure;
   const read = (name: string): string => readFileSync(join(project, mode, name), 'utf8');

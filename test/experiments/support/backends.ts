@@ -14,13 +14,16 @@ import { startRedis, startRedisCluster, startReplica } from '#support/servers/re
 import { eventually } from '#support/waiting.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 
-/** By name. Each resolves when the fault is over, and throws if it could not be made. */
+/**
+ * Faults by name. Each function resolves when its fault is over, and throws if the fault didn't
+ * take effect.
+ */
 export type Faults = Readonly<Record<string, () => Promise<void>>>;
 
 export interface RunningBackend {
   readonly url: string;
   readonly faults: Faults;
-  /** The faults after which the backend lacks writes that it has acknowledged. */
+  /** The names of the faults that make the backend lose acknowledged writes. */
   readonly losses?: readonly string[];
 }
 
@@ -49,7 +52,7 @@ export const REDIS_PACKAGES = {
   'valkey-server': 'conda-forge:valkey-server',
 };
 
-/** For an experiment that starts its own Redis, or Valkey with `--backend valkey`. */
+/** Picks the server for a proof that starts its own: Redis, or Valkey with `--backend valkey`. */
 export function chooseRedis({ options }: Context): { readonly program: 'redis' | 'valkey' } {
   return { program: options.backend === 'valkey' ? 'valkey' : 'redis' };
 }
@@ -60,7 +63,10 @@ export const BACKEND_PACKAGES = {
   pgbouncer: 'pgbouncer',
 };
 
-/** The backend of `--backend`. Otherwise the durable ones and `others` in the long form, and a directory in the short one. */
+/**
+ * Returns the backend given by `--backend`. By default, a short run uses a directory, and a long
+ * run uses every durable backend plus `others`.
+ */
 export function chooseBackends(
   { options: { backend }, long }: Context,
   others: readonly string[] = [],
@@ -69,7 +75,10 @@ export function chooseBackends(
   return long ? [...Object.keys(DURABLE_BACKENDS), ...others] : ['directory'];
 }
 
-/** `target` is the name of a backend to start, or the URL of a running one. All that `work` starts ends with it. */
+/**
+ * Runs the callback with a backend, and then cleans up everything that it started. `target` is
+ * either the name of a backend to start, or the URL of a running one.
+ */
 export async function withBackend<T>(
   outer: Context,
   target: string,
@@ -91,14 +100,15 @@ export async function withBackend<T>(
   }
 }
 
-/** Clients connect through a proxy, which a failover points at the new primary. */
+/** Starts PostgreSQL behind a proxy, so that a failover can redirect clients to the new primary. */
 async function startPrimary({ cleanup }: Context): Promise<RunningBackend> {
   let primary = await startPostgres();
   cleanup(() => primary.stop());
   const proxy = await startProxy(primary.port);
   cleanup(() => proxy.close());
   const restart = async (): Promise<void> => {
-    // Unlike SIGKILL, this crash also ends the backends, beside which no server would start.
+    // Crash the server with SIGQUIT. SIGKILL would leave its child processes running, and they'd
+    // keep it from restarting.
     primary.signal('SIGQUIT');
     await pause(1_000);
     await primary.kill();

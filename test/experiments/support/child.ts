@@ -4,7 +4,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import type { Context } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 
-/** Starts a program from its sources. Resolves with the process and its first message. */
+/** Starts a TypeScript program, and returns the process along with its first message. */
 export async function startChild<T>(
   context: Context,
   program: URL,
@@ -31,14 +31,14 @@ export function nextMessage<T>(child: ChildProcess): Promise<T> {
   });
 }
 
-/** Sends a message and resolves with the answer. */
+/** Sends a message to a child process, and returns its response. */
 export async function ask<T>(child: ChildProcess, message: string): Promise<T> {
   const answer = nextMessage<T>(child);
   child.send(message);
   return answer;
 }
 
-/** Returns the value below which the given share of all values lies. */
+/** Returns a quantile of the values. For example, a `share` of 0.5 gives the median. */
 export function quantile(values: readonly number[], share: number): number {
   const sorted = [...values].sort((a, b) => a - b);
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0;

@@ -6,7 +6,10 @@ import { locate } from '../../../scripts/packages.mjs';
 
 const INSTALL_MS_MAX = 300_000;
 
-/** Installs a package such as `nodejs=26` below `parent`, unless it is there. Returns the path of its program. */
+/**
+ * Installs a package such as `nodejs=26` under `parent`, unless it's already there. Returns the
+ * path of its executable.
+ */
 export function installProgram(parent: string, spec: string, program: string): string {
   const folder = join(parent, spec.replace('=', '-'));
   const path = join(folder, 'bin', program);

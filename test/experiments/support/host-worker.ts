@@ -23,7 +23,9 @@ export class HostWorker<Order, Message extends AnyMessage> {
     });
   }
 
-  /** Starts a program with its options as JSON. Resolves when it has sent the message `ready`. */
+  /**
+   * Starts a program, passing it the options as JSON. Resolves once it has sent a `ready` message.
+   */
   static async start<Order, Message extends AnyMessage>(
     context: Context,
     { hosts, host, program }: Start,
@@ -38,7 +40,7 @@ export class HostWorker<Order, Message extends AnyMessage> {
     return worker;
   }
 
-  /** Sends an order and resolves with the next message of this type. */
+  /** Sends a command, and waits for the next message of the given type. */
   ask<T extends Message['type']>(order: Order, type: T): Promise<Message & { readonly type: T }> {
     const answer = this.#next(type);
     this.process.send(order as object);
@@ -55,6 +57,6 @@ export class HostWorker<Order, Message extends AnyMessage> {
 interface Start {
   readonly hosts: Hosts;
   readonly host: number;
-  /** The path of its source, from the root of the repository. */
+  /** The path of the program's source file, relative to the repository's root. */
   readonly program: string;
 }

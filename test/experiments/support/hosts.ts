@@ -12,25 +12,28 @@ import type { Context } from '../../../scripts/experiment.ts';
 
 export const HOST_NEEDS = { etcd: 'etcd-server', ...NETWORK_NEEDS } as const;
 
-/** Where programs run. */
+/** A set of hosts that programs can run on. */
 export interface Hosts {
   readonly network: Pick<Network, 'locations'>;
 }
 
-/** For programs that don't need a separate network. */
+/** The real machine, for programs that don't need a separate network. */
 export const THIS_MACHINE: Hosts = {
   network: { locations: [{ address: '127.0.0.1', within: [] }] },
 };
 
 export interface HostCluster extends Hosts {
   readonly network: Network;
-  /** The current process of the member on each host. */
+  /** The etcd member on each host. When a member restarts, its entry is replaced. */
   readonly members: Etcd[];
-  /** The URL of the whole cluster for `connect`. */
+  /** The cluster's URL, to pass to `connect`. */
   readonly url: string;
 }
 
-/** Errors if namespaces are not permitted. */
+/**
+ * Creates the hosts and starts etcd on them. Throws if we aren't allowed to create network
+ * namespaces.
+ */
 export async function startHosts(context: Context, size: number): Promise<HostCluster> {
   const network = Network.create(size);
   if (!network) throw new Error(NO_NETWORK);
@@ -54,7 +57,7 @@ export async function isolated<T>(
   const cleanUp = async (): Promise<void> => {
     for (const step of undo.splice(0).reverse()) await step();
   };
-  // After an interrupt.
+  // Also register with the outer context, so that we clean up if the proof is interrupted.
   context.cleanup(cleanUp);
   try {
     const scratch = mkdtempSync(join(context.scratch, 'part-'));
@@ -64,7 +67,7 @@ export async function isolated<T>(
   }
 }
 
-/** A program that is ended with the experiment. */
+/** Starts a program on a host, and kills it when the proof finishes. */
 export function runOn(
   context: Context,
   { network }: Hosts,
@@ -78,7 +81,7 @@ export function runOn(
   return child;
 }
 
-/** Kills the process and resolves when it has ended. Idempotent. */
+/** Kills a process, and waits for it to exit. Does nothing if it has already exited. */
 export async function endProcess(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, 'exit');

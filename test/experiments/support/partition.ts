@@ -1,4 +1,7 @@
-/** A TCP proxy that simulates a network partition: while it is cut, no data passes and no connection closes. */
+/**
+ * A TCP proxy that simulates a network partition. While it's cut, connections stay open but no data
+ * gets through.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import type { Context } from '../../../scripts/experiment.ts';
@@ -6,13 +9,13 @@ import type { Context } from '../../../scripts/experiment.ts';
 export interface CuttableProxy {
   readonly port: number;
   cut(): void;
-  /** Delivers requests, and holds their answers back. */
+  /** Keeps delivering requests, but holds back their responses. */
   cutAnswers(): void;
-  /** Calls `cutAnswers` as soon as a client sends this text, so its response is held back. */
+  /** Starts holding back responses as soon as a client sends this text. */
   cutAnswersAfter(text: string): void;
   readonly areAnswersCut: boolean;
   heal(): void;
-  /** Closes all connections, and loses the data that was held back. */
+  /** Closes all connections, and discards the data that was held back. */
   reset(): void;
 }
 

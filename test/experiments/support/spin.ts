@@ -12,7 +12,10 @@ export interface Search {
   readonly model: URL;
   readonly macros: Macros;
   readonly timeoutMs: number;
-  /** Use this if the search will be over so soon that optimizing the verifier would take longer. */
+  /**
+   * Skips optimizing the verifier, for searches so short that compiling would take longer than
+   * running.
+   */
   readonly isShort?: boolean;
 }
 
@@ -39,7 +42,10 @@ export async function runSpin(
   return (await execute('./pan', ['-n', `-w${hashBits}`])).stdout;
 }
 
-/** The verifier also reports zero errors when it runs out of depth or memory. */
+/**
+ * Checks that the search covered every state. The verifier also reports zero errors when it runs
+ * out of depth or memory.
+ */
 export function isComplete(output: string): boolean {
   return (
     output.includes('Full statespace search') &&

@@ -1,6 +1,6 @@
 /**
- * The old bot instance resumes while the new one is handling a message. The control also records
- * which messages it has finished.
+ * The old bot instance resumes while the new one is handling a message. The control has no guard,
+ * so it replies twice even though it records which messages it has handled.
  */
 import { defineStory, withoutGuard } from './support/story.ts';
 

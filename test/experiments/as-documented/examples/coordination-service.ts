@@ -11,7 +11,7 @@ import type { Program } from './support/program.ts';
 import { startMembers, urlOf } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
-/** More than three times the TTL in host.ts. */
+/** How long the watchers get to report a failure. It's over three times the TTL in host.ts. */
 const REPORT_MS_MAX = 20_000;
 const SLOW_CLOCK = '--import=data:text/javascript,{const{now}=Date;Date.now=()=>now()-3600000}';
 
@@ -56,7 +56,10 @@ export const story = defineStory({
   ],
 });
 
-/** The first process to open a directory owns it and serves the others, and that's host a. */
+/**
+ * Host a is the first process to open the directory, so it serves the others. Killing it is enough
+ * to force a failover.
+ */
 function driveOnDirectory(app: Application): Promise<Results> {
   return drive(app, async () => app.say('has lost its owner, host-a', 'directory'));
 }
@@ -92,9 +95,9 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
   const { list } = writes.at(-1)!;
   const isInformed = ({ output }: Program): boolean =>
     [`sees ${list} `, 'a failed', 'b failed'].every((text) => output.includes(text));
-  // In two of the controls, the watchers never find out.
+  // A timeout isn't an error here, because two of the controls keep the watchers from finding out.
   await eventually(() => watchers.every(isInformed), 'the reports', REPORT_MS_MAX).catch(() => {});
-  // A host can only leave if its session has survived.
+  // Tell the healthy host to leave. If its session was lost, the watchers report a failure instead.
   healthy.child.stdin.end();
   await Promise.all(watchers.map((watcher) => watcher.printed(/c (left|failed)/)));
   const countReports = (host: string): number =>
@@ -137,7 +140,9 @@ function findLists(output: string): VersionedList[] {
   }));
 }
 
-/** A watcher may skip or repeat a write, but it must never go backward, and must reach the last one. */
+/**
+ * A watcher may skip or repeat a write, but it must never go backward, and must reach the last one.
+ */
 function hasKeptUp({ output }: Program, writes: readonly VersionedList[]): boolean {
   const positions = findLists(output).map(({ list, version }) =>
     writes.findIndex((write) => write.list === list && write.version === version),

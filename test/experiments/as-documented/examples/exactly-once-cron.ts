@@ -1,4 +1,7 @@
-/** A replica is frozen in the middle of a scheduled run, and resumes after its successor has finished that run. */
+/**
+ * A replica is frozen in the middle of a scheduled run, and resumes after its successor has
+ * finished that run.
+ */
 import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
@@ -23,7 +26,8 @@ export const story = defineStory({
     app.start('blue', 'replica.ts blue');
     await eventually(async () => (await listCommits()) === 'blue', 'the takeover', PATIENCE_MS);
     await red.resume();
-    // A graceful shutdown waits for the callback, so red has had its chance to commit.
+    // A graceful shutdown waits for the callback, so after this, the red replica has had its chance
+    // to commit.
     await red.stop();
     return { 'replicas that committed the run': await listCommits() };
   },

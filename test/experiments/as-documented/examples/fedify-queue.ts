@@ -1,4 +1,7 @@
-/** Runs Fedify's own suite for message queues, and has Fedify deliver a Create and a Delete to a slow server. */
+/**
+ * Runs Fedify's own test suite for message queues. Then has Fedify deliver a post's Create and
+ * Delete activities to a slow server, where they must arrive in order.
+ */
 import type { Application } from './support/application.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';
@@ -35,7 +38,10 @@ export const story = defineStory({
   },
 });
 
-/** Tells an ordering failure from any other, so that the control can't count a crash or a timeout as damage. */
+/**
+ * Runs Fedify's suite. Ordering failures get their own result, so that the control can't count a
+ * crash or a timeout as the damage it's looking for.
+ */
 async function runSuite(app: Application, command: string): Promise<string> {
   const suite = app.start('suite', command);
   const output = await suite.ended();

@@ -1,6 +1,6 @@
 /**
- * The coordinator is paused just before it turns a side road's light green, and one of three voters
- * reboots.
+ * The traffic light coordinator is paused just before it turns a side road's light green.
+ * Meanwhile, one of the three etcd members restarts.
  */
 import { freePort } from '#support/servers/daemon.ts';
 import { startEtcdCluster } from '#support/servers/etcd.ts';

@@ -1,7 +1,7 @@
 /**
- * Two tenants use the same lock and election names on one PostgreSQL server. The florist tries to
- * read, block, and replay the bakery's locks. The bakery's ledger and the server then crash, and the
- * recovered ledger is sent grants from the bakery's own past.
+ * Two tenants, a florist and a bakery, use the same lock and election names on one PostgreSQL
+ * server. The florist tries to read, block, and replay the bakery's locks. Then the server and the
+ * bakery's ledger crash, and after the restart, the ledger must still reject old grants.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,6 +1,6 @@
 /**
- * The server alters an order, hides it, and replays yesterday's version with yesterday's valid
- * proofs.
+ * A dishonest file server alters an order, hides it, and replays yesterday's version along with the
+ * proofs that were valid then. The auditor must catch each lie.
  */
 
 import { createHash } from 'node:crypto';

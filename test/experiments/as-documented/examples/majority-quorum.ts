@@ -16,7 +16,7 @@ export const story = defineStory({
   controls: [withoutGuard('partition.ts', 'file', { 'balance at the end': 70 })],
   async drive(app, { cleanup }) {
     const program = app.start('npm start', 'partition.ts');
-    // Unlike SIGKILL, this lets the program stop its etcd members.
+    // Send SIGTERM rather than SIGKILL, so that the program can stop the etcd members it started.
     cleanup(() => program.stop());
     const output = await program.succeeded();
     const numberAfter = (text: string) => Number(new RegExp(`${text} (\\d+)`).exec(output)![1]);

@@ -1,4 +1,7 @@
-/** A buyer finds the last lamp in stock, and is frozen before Medusa reserves it. Another buyer takes the lamp. */
+/**
+ * A buyer finds the last lamp in stock, and is frozen before Medusa reserves it. Another buyer
+ * takes the lamp.
+ */
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
@@ -13,7 +16,8 @@ export const story = defineStory({
     {
       change: 'provider.ts takes the same lock without follow',
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
-      // Medusa locks the stock's row, so the frozen buyer blocks the other one instead of overselling.
+      // Medusa locks the inventory row, so the frozen buyer blocks the second buyer instead of
+      // causing an oversell.
       harm: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': false },
     },
   ],

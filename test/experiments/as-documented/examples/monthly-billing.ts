@@ -38,7 +38,8 @@ export const story = defineStory({
     app.start('operator', 'holdfast cron run billing --extra');
     await red.paused();
     app.start('blue', 'service.ts');
-    // Ada's job is the only one left, and it's still retrying after its three default retries.
+    // Wait until Ada's job is the only one left, and has failed more often than the default of
+    // three retries would allow.
     await until(
       "select count(*) = 1 and bool_and(state = 'waiting' and failures > 3) from holdfast_guard.jobs where state <> 'completed'",
     );

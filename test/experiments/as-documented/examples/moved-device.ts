@@ -1,4 +1,7 @@
-/** Each host has QEMU write a journal block and then its data. The old host is frozen between the two. */
+/**
+ * Each of two hosts uses QEMU to write a journal block and then a data block to the same disk. The
+ * old host is frozen between its two writes, while the new host takes over.
+ */
 import { writeFileSync } from 'node:fs';
 import { accepts } from '#support/servers/daemon.ts';
 import { eventually } from '#support/waiting.ts';

@@ -1,4 +1,6 @@
-/** Two purges reach Varnish in the wrong order, while the origin lags behind. */
+/**
+ * Two cache purges reach Varnish out of order, while the origin server still has the older page.
+ */
 import { writeFileSync } from 'node:fs';
 import { startVarnish } from '#support/servers/cache.ts';
 import { countStale } from './support/application.ts';

@@ -1,6 +1,6 @@
 /**
- * The replica that accepted the POST is killed, the second is paused before it stores a page, and
- * the third hits a bad page.
+ * Three replicas work on one import in turn. The first is killed, the second is paused just before
+ * it stores a page, and the third fails on a bad page.
  */
 import { eventually } from '#support/waiting.ts';
 import { PATIENCE_MS } from './support/program.ts';

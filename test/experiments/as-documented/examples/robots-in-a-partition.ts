@@ -1,4 +1,7 @@
-/** Two of five hosts are cut off from their etcd cluster, but still reach the pad. One charges, and the other is next in line. */
+/**
+ * Two of five robots are cut off from the etcd majority, but can still reach the charging pad. One
+ * of them is charging, and the other is next in line.
+ */
 import { HOST_NEEDS, startHosts } from '../../support/hosts.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

@@ -1,4 +1,7 @@
-/** A migration is paused at its second database, and resumes after the deployment was rolled back. */
+/**
+ * A migration of two databases is paused before it changes the second one, and resumes after the
+ * deployment has been rolled back.
+ */
 import pg from 'pg';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';

@@ -53,7 +53,8 @@ export const story = defineStory({
     }
     const holders = () => log.holders(address);
     await eventually(() => holders().length === 1, 'the first gateway', PATIENCE_MS);
-    // With keepalived, a router that has started later may still take the address, because its priority is higher.
+    // Let the routers settle, because keepalived moves the address to a router with a higher
+    // priority even if that router started later.
     await pause(SETTLE_MS);
     await eventually(() => holders().length === 1, 'one gateway', PATIENCE_MS);
     const leader = holders()[0]!;

@@ -12,7 +12,7 @@ export const story = defineStory({
   async drive(app, context) {
     await startDatabase(app, context);
     app.env.PROVIDER_URL = await app.assignPort('PORT');
-    // A refresh while the provider is down must not block the later ones.
+    // Try a refresh before the provider is up. Its failure must not block later refreshes.
     await app.start('early', 'refresh.ts').ended();
     await app.serve('provider', 'provider.ts');
     const web = app.start('web', 'refresh.ts', { pauseAt: { line: 'if (!answer.ok)' } });

@@ -1,4 +1,7 @@
-/** Anna's laptop sleeps after her first page, and wakes up in the middle of Ben's job. */
+/**
+ * Anna's laptop goes to sleep after printing her first page, and wakes up in the middle of Ben's
+ * print job.
+ */
 
 import { once } from 'node:events';
 import { createServer } from 'node:net';

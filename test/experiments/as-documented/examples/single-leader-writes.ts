@@ -1,4 +1,6 @@
-/** A leader is paused between reading and writing the list of orders, and another one is elected. */
+/**
+ * A leader is paused between reading and writing the list of orders, and another one is elected.
+ */
 import { ObjectServer } from '#support/servers/object-server.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';

@@ -12,7 +12,8 @@ export const story = defineStory({
   async drive(app) {
     app.env.STORAGE_URL = await app.assignPort('PORT');
     await app.serve('storage', 'storage.ts');
-    // A new directory counts from the time since 2020, so this one is opened with the date set back.
+    // Tokens in a new directory start at the time elapsed since 2020. Set the date back to get
+    // small tokens like 33.
     const clock = { ...systemClock, wall: () => Date.UTC(2020, 0, 1) };
     await using locks = await connect(app.path('locks'), { backend: { clock } });
     for (let last = 0; last < 32;) last = await locks.withLock('list', ({ token }) => token);

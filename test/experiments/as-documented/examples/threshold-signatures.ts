@@ -53,7 +53,10 @@ export const story = defineStory({
   },
 });
 
-/** Starts a server that signs every request for each share, and returns a policy that points to these servers. */
+/**
+ * For each stolen key share, starts a fake witness that signs every request. Returns a policy that
+ * points to these fake witnesses.
+ */
 async function impersonate(
   app: Application,
   context: Context,

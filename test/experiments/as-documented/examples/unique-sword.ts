@@ -1,4 +1,7 @@
-/** A game server is paused before it hands out the sword. The control still writes with MULTI. */
+/**
+ * A game server is paused before it hands out a unique sword. The control duplicates the sword even
+ * though it writes in a Redis transaction.
+ */
 import { startRedis } from '#support/servers/redis.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';

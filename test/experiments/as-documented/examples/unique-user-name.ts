@@ -1,4 +1,7 @@
-/** People ask two servers for the same name, while one of the servers is cut off from the backend. */
+/**
+ * People ask two servers for the same user name, while one of the servers is cut off from the
+ * backend.
+ */
 import { startEtcd } from '#support/servers/etcd.ts';
 import { startCuttableProxy } from '../../support/partition.ts';
 import { defineStory } from './support/story.ts';

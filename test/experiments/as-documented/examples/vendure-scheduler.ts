@@ -1,4 +1,7 @@
-/** One worker is frozen before it creates a product, and one before it queues a job. A third runs both tasks. */
+/**
+ * One Vendure worker is frozen just before it creates a product, and another just before it
+ * enqueues a job. A third worker takes over both tasks.
+ */
 import pg from 'pg';
 import { eventually } from '#support/waiting.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
@@ -57,7 +60,7 @@ export const story = defineStory({
           `${task} to be ${state}`,
           PATIENCE_MS,
         );
-      // The tasks have `atMostOnce`, so an operator has to confirm that an interrupted one runs again.
+      // The tasks use `atMostOnce`, so an interrupted one fails until an operator forces a retry.
       await reach('failed');
       await holdfast.jobs.retry(task, id, { force: true });
       await reach('completed');

@@ -1,4 +1,4 @@
-/** Runs the shipped conformance suite on the small backend, with `node:test`. */
+/** Runs the published conformance suite against `SmallBackend`, using `node:test`. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from 'holdfast';

@@ -38,7 +38,10 @@ interface Session extends SessionRequest {
   lastBatch: { readonly number: number; readonly results: readonly Result[] };
 }
 
-/** A lock request in the queue of one name. A place that has ended stays until its release, for its notice. */
+/**
+ * A request's position in one lock's queue. An ended request stays in the list until it's released,
+ * so that its session can still be notified.
+ */
 interface Place extends Hold {
   readonly session: Session;
   readonly id: LockRequestId;
@@ -53,7 +56,7 @@ interface Place extends Hold {
 
 export class SmallBackend implements Backend {
   readonly properties = { name: 'small', allowsPermanentRecords: false };
-  /** Stands for a full disk. */
+  /** Set this to emulate a full disk. */
   isFull = false;
   readonly #clock: Clock;
   readonly #status = { backendId: randomId(), epoch: randomId(), lastToken: 0 };
@@ -63,7 +66,7 @@ export class SmallBackend implements Backend {
     { value: string; version: Token; owner: SessionId | undefined }
   >();
   readonly #streams = new Set<Mailbox<'changed'>>();
-  /** In the order of their tokens. */
+  /** The requests for all locks, sorted by token. */
   #places: Place[] = [];
   #isClosed = false;
 
@@ -243,7 +246,7 @@ export class SmallBackend implements Backend {
     this.#grant();
   }
 
-  /** Turns waiters into holders, oldest first. */
+  /** Grants the lock to every waiter that can have it now, oldest first. */
   #grant(): void {
     for (const place of this.#places.filter(({ state }) => state === 'waiting')) {
       const older = this.#queue(place.name).filter(({ token }) => token < place.token);
@@ -318,7 +321,7 @@ export class SmallBackend implements Backend {
     return session;
   }
 
-  /** A session of an older epoch can only end. */
+  /** Only sessions from the current epoch are live. Older ones can't do anything except end. */
   #isLive(session: Session | undefined): boolean {
     return session?.epoch === this.#status.epoch;
   }

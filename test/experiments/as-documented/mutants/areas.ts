@@ -1,7 +1,7 @@
 /** The parts of the library in which mutations are planted, and the tests that may notice them. */
 import { isTest, readTree, resolveFrom } from '#support/source-tree.ts';
 
-/** Both lists contain patterns for Git. */
+/** A part of the library and its tests. Both lists contain Git glob patterns. */
 export interface Area {
   readonly sources: readonly string[];
   /**

@@ -17,12 +17,20 @@ import type { Context } from '../../../../scripts/experiment.ts';
 import { type Mutant, plant } from './mutations.ts';
 import { addProbes } from './probes.ts';
 
-/** An endless loop also stops the timeouts of its tests. This limit is above those of the configuration. */
+/**
+ * How long a run can be silent before we kill it. An infinite loop blocks Vitest's own timeouts, so
+ * we need this limit too. It's longer than any timeout in the Vitest configuration.
+ */
 const HANG_MS = 140_000;
 const SUSPICIOUS_MS = 15_000;
-/** The parts of `.cache` that do not depend on the library's sources. */
+/**
+ * The parts of `.cache` that the copies can share, because they don't depend on the library's code.
+ */
 const SHARED_CACHE = /^(conda-forge|servers|runtimes|prisma-|postgres-cluster-)/;
-/** Each run has its own ports. At its end, its servers and temporary files vanish with its namespaces. */
+/**
+ * Arguments for `unshare`. Separate namespaces give each run its own ports, and remove its servers
+ * and temporary files when it exits.
+ */
 const ISOLATED = [
   ...['--pid', '--fork', '--kill-child', '--mount-proc', '--net', '--ipc', 'sh', '-c'],
   'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && TMPDIR=/dev/shm "$0" "$@"',
@@ -30,7 +38,7 @@ const ISOLATED = [
 
 export interface Selection {
   readonly file: string;
-  /** The ids that Vitest gives the tests. By default, all tests run. */
+  /** Vitest's IDs for the tests to run. By default, all of them run. */
   readonly tests?: readonly string[];
   /** The IDs of tests to leave out. */
   readonly skipped?: readonly string[];
@@ -63,7 +71,10 @@ export interface Outcome {
   readonly hasPassed: boolean;
   readonly events: readonly Event[];
   readonly passedFiles: readonly string[];
-  /** The test or file that has failed first, or hangs. Absent after an unhandled error, or if a file does not load. */
+  /**
+   * The first test or file that failed or hung. It's undefined after an unhandled error, or if a
+   * file didn't load.
+   */
   readonly culprit: Progress | undefined;
 }
 
@@ -86,7 +97,7 @@ export class Copy {
     mkdirSync(join(folder, 'node_modules'));
     for (const module of readdirSync('node_modules')) {
       const [from, to] = [resolve('node_modules', module), join(folder, 'node_modules', module)];
-      // Our own packages are relative links, which must lead into the copy.
+      // Our own packages are relative symlinks. Copy them as is, so that they point into the copy.
       if (/^@?holdfast$/.test(module))
         cpSync(from, to, { recursive: true, verbatimSymlinks: true });
       else symlinkSync(from, to);
@@ -115,7 +126,10 @@ export class Copy {
     );
   }
 
-  /** Reads the sources from the copy, because the repository may be edited during a run. */
+  /**
+   * Changes the source files, runs the tests, and restores the files. It reads the originals from
+   * the copy, because someone may edit the repository during a run.
+   */
   async #runChanged(
     selections: readonly Selection[],
     mutants: readonly Mutant[],
@@ -137,7 +151,8 @@ export class Copy {
     const bail = !selections.some(({ hasProbes }) => hasProbes);
     const child = this.#startVitest(selections);
     this.#context.cleanup(() => child.kill('SIGKILL'));
-    // With its own `--bail`, Vitest would still wait for concurrent tests, and for their clean-up.
+    // Kill Vitest at the first failure. Its `--bail` option would wait for concurrent tests to
+    // finish and clean up.
     const watchdog = setInterval(() => {
       const progress = bail ? this.#readEvents().filter(isProgress) : [];
       const culprit = findCulprit(progress);
@@ -156,7 +171,7 @@ export class Copy {
   #startVitest(selections: readonly Selection[]): ChildProcess {
     writeFileSync(join(this.#folder, 'selection.json'), JSON.stringify(selections));
     writeFileSync(this.#eventsPath, '');
-    // Some tests run programs as another user.
+    // Make the log writable for everyone, because some tests run programs as another user.
     chmodSync(this.#eventsPath, 0o666);
     const files = selections.map(({ file }) => file);
     const paths = files.map((file) => join(this.#folder, file));

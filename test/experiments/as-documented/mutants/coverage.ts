@@ -4,26 +4,29 @@ import type { Event, Selection } from './copy.ts';
 import type { Mutant } from './mutations.ts';
 
 /**
- * Every test reaches a central line. After this much time, it's cheaper to leave the remaining
- * files to the run that all the survivors share.
+ * The time budget for testing one mutation. Some lines are reached by almost every test, and past
+ * this budget it's cheaper to leave the rest to the run that tests all survivors together.
  */
 const TESTS_MS_MAX = 60_000;
 
 interface Test {
   readonly id: string;
   readonly beganMs: number;
-  /** The numbers of the mutants that it reached, or that a child process reached while it ran. */
+  /** The numbers of the mutants that this test, or a child process, reached while the test ran. */
   readonly places: Set<number>;
   tookMs: number;
-  /** Its share of the file's time. Concurrent tests divide the time in which they overlap. */
+  /** This test's share of the file's running time. Concurrent tests split the time they overlap. */
   costMs: number;
 }
 
 export interface Coverage {
   readonly file: string;
-  /** Only those that have passed. */
+  /** The file's tests that passed. */
   readonly tests: readonly Test[];
-  /** What happens between the tests, such as the opening of a guard, can affect each of them. */
+  /**
+   * Code that ran outside of any test, such as opening a guard. It can affect every test in the
+   * file.
+   */
   readonly setup: Pick<Test, 'places' | 'costMs'>;
 }
 
@@ -51,7 +54,10 @@ export function readCoverage(file: string, events: readonly Event[]): Coverage {
   return { file, tests, setup };
 }
 
-/** Test files whose path has the name of the source or of its folder come first. The quickest follow, with a discount for those with many tests. */
+/**
+ * Picks the tests to run against a mutant. Test files named after the mutated file or its folder
+ * come first. The rest are sorted by cost, favoring files in which many tests reach the mutant.
+ */
 export function chooseTests(all: readonly Coverage[], mutant: Mutant): Selection[] {
   const { file: source, number: place } = mutant;
   const names = [`/${basename(source, '.ts')}.`, `/${basename(dirname(source))}`];

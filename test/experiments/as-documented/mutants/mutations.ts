@@ -3,24 +3,29 @@ import { transformSync } from 'esbuild';
 
 export interface Mutation {
   readonly file: string;
-  /** From 1. */
+  /** The line number, starting at 1. */
   readonly line: number;
-  /** How many earlier lines have the same text. It identifies the line after the code has moved. */
+  /**
+   * How many earlier lines have the same text. We use this to find the line again if it has moved.
+   */
   readonly twinsAbove: number;
   readonly before: string;
   readonly after: string;
 }
 
-/** A mutation that was drawn for a run. */
+/** A mutation that was picked for a run. */
 export interface Mutant extends Mutation {
-  /** From 1. */
+  /** The mutant's number within its run, starting at 1. */
   readonly number: number;
 }
 
 /** How much of a line the log shows on each side of a mutation. */
 const CONTEXT_CHARACTERS = 100;
 
-/** Each replaces the first match in a line. Spaces tell comparisons from type parameters. */
+/**
+ * Each rule replaces the first match in a line. The spaces around `<` and `>` keep them from
+ * matching type parameters.
+ */
 const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
   [/ === /, ' !== '],
   [/ !== /, ' === '],
@@ -35,7 +40,7 @@ const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
   [/ - 1\b/, ''],
   [/\btrue\b/, 'false'],
   [/\bfalse\b/, 'true'],
-  // A call whose result is not used.
+  // Remove a call whose result isn't used.
   [/^(\s+)(?:await |void )?(?!return\b|throw\b|super\b)[\w#.?![\]]+\(.*\);$/, '$1;'],
 ];
 const COMMENT_OR_TYPE = /^\s*(\/\/|\/?\*|import\b|export (type|interface)\b|readonly\b|type\b)/;
@@ -53,12 +58,12 @@ export function mutationsOf(file: string, source: string): Mutation[] {
   });
 }
 
-/** False if the mutation changes only a type, so that the same code runs. */
+/** Returns false if the mutation only changes a type, or doesn't compile. */
 export function changesCode(source: string, mutation: Mutation): boolean {
   try {
     return compile(plant(source, [mutation])) !== compile(source);
   } catch {
-    // Every test notices a syntax error, which would flatter the result.
+    // Skip mutations that cause a syntax error. Any test would notice them, inflating the score.
     return false;
   }
 }

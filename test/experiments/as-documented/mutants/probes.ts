@@ -11,7 +11,10 @@ interface SyntaxNode {
   readonly end: number;
 }
 
-/** The expressions that mean the same inside `(probe, …)`, by their type or by the field of their parent. */
+/**
+ * The expressions that can safely be wrapped in `(probe, …)`. We recognize them either by node type
+ * or by the parent's field that holds them.
+ */
 const TYPES = /^(Binary|Logical|Unary|Object|Array|New)Expression$/;
 const FIELDS =
   /^(ExpressionStatement.expression|(Return|Throw)Statement.argument|VariableDeclarator.init|PropertyDefinition.value|AssignmentPattern.right|IfStatement.test)$/;
@@ -21,7 +24,8 @@ export function addProbes(source: string, mutants: readonly Mutant[], events: st
   const code = compile(source);
   const characters = code.split('');
   for (const { number, line, after } of mutants) {
-    // An empty statement would change the layout before its place.
+    // Use a placeholder for a removed call, because an empty statement would also change the
+    // compiled code before it.
     const text = after.replace(/^\s*;$/, '$removed;');
     const changed = compile(
       source
@@ -51,7 +55,10 @@ function findExpression(parent: SyntaxNode, offset: number): SyntaxNode | undefi
   return undefined;
 }
 
-/** Each probe reports once per test. Outside Vitest's process, it reports once and names no test. */
+/**
+ * Returns the code for a probe, which reports once per test. In a process other than Vitest's, it
+ * reports only once, without a test ID.
+ */
 function writeProbe(place: number, events: string): string {
   return `((event = JSON.stringify({ type: 'reached', place: ${place}, id: globalThis.runningTest?.getStore() })) =>
     (globalThis.reportedEvents ??= new Set()).has(event) || (reportedEvents.add(event),

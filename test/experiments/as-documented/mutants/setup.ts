@@ -31,7 +31,10 @@ beforeEach(({ task, onTestFinished }) => {
   onTestFinished(() => record(hasFailed(task) ? 'failed' : 'passed', task));
 });
 
-/** Also skips each suite without a wanted test, so that it starts no server. */
+/**
+ * Skips the tests that weren't selected. It skips whole suites where it can, so that they don't
+ * start their servers.
+ */
 function skipOthers(task: RunnerTask, selection: Selection): void {
   const isWanted = selection.tests?.some((id) => `${id}_`.startsWith(`${task.id}_`)) ?? true;
   if (!isWanted || selection.skipped?.includes(task.id)) task.mode = 'skip';
@@ -53,6 +56,6 @@ function record(type: Exclude<Event['type'], 'reached'>, task: RunnerTask): void
   const error = findError(task);
   const event: Event = { type, id, name, error, file: file.name, atMs: process.uptime() * 1_000 };
   appendFileSync(EVENTS, `${JSON.stringify(event)}\n`);
-  // Each probe reports once, until this set is replaced.
+  // Forget what the probes have reported, so that they report again for the next test.
   Object.assign(globalThis, { reportedEvents: new Set() });
 }

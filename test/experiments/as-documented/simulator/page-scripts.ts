@@ -1,6 +1,9 @@
 /** Scripts that run inside the simulator page and report what a visitor would see. */
 
-/** Runs before the page. It keeps the texts of the latest drawing of the diagram, and the first picture of the stage. */
+/**
+ * Runs before the page loads. It records the labels in the diagram's latest frame, and the state
+ * that the stage opened in.
+ */
 export const WATCH = `
   const { fillText, setTransform } = CanvasRenderingContext2D.prototype;
   window.drawn = [];
@@ -26,7 +29,9 @@ export const WATCH = `
 export const BEGAN_HEALTHY = `opening.tone === 'healthy' && opening.troubled === 0`;
 export const HAS_PLAYED = `document.querySelector('.scrubber').valueAsNumber > opening.atMs`;
 
-/** Returns the faults of the present picture. Each begins with its kind. */
+/**
+ * Returns the layout problems that are currently visible. Each message starts with its category.
+ */
 export const FIND_FAULTS = `(async () => {
   await new Promise(requestAnimationFrame);
   const all = (selector) => [...document.querySelectorAll(selector)];
@@ -81,7 +86,7 @@ export const FIND_FAULTS = `(async () => {
   return faults;
 })()`;
 
-/** Stops the run at a share of its length. */
+/** Stops playback at a point between 0 (the start of the run) and 1 (the end). */
 export const stopAt = (share: number): string => `{
   const slider = document.querySelector('.scrubber');
   slider.value = ${share} * slider.max;

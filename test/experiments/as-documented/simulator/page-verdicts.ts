@@ -1,4 +1,7 @@
-/** Checks the verdicts that the page displays against the run's measurements and against the terminal. */
+/**
+ * Checks the verdicts that the page displays against the run's measurements and against the
+ * terminal.
+ */
 import type { Page } from 'playwright-core';
 import { record } from '../../../../packages/console/src/simulator/recording.ts';
 import { parseRun, setupOf } from '../../../../packages/console/src/simulator/run-state.ts';
@@ -9,7 +12,10 @@ import {
 } from '../../../../packages/simulator/src/scenarios/index.ts';
 import { missesRequirement } from './verdicts.ts';
 
-/** Checks the run that's open: its verdict, and that it draws a resource only if the scenario has one. */
+/**
+ * Checks that the open run shows the right verdict, and only draws a resource if its scenario has
+ * one.
+ */
 export async function inspectVerdict(page: Page, query: string): Promise<string[]> {
   const { state } = parseRun(new URLSearchParams(query));
   const declared = SCENARIOS.find(({ name }) => name === state.scenario)?.variants.find(
@@ -32,7 +38,10 @@ export async function inspectVerdict(page: Page, query: string): Promise<string[
   return Object.entries(faults).flatMap(([fault, isFound]) => (isFound ? fault : []));
 }
 
-/** Checks that the page lists the same verdicts and measurements for a scenario's variants as the terminal does. */
+/**
+ * Checks that the page shows the same verdicts and measurements as the terminal for each variant of
+ * a scenario.
+ */
 export async function inspectReports(
   page: Page,
   reports: readonly VariantReport[],

@@ -1,7 +1,8 @@
 /**
- * Looks at the simulator's page the way a visitor does. Every variant must show the right verdict, and every scenario must
- * start healthy and play when it opens. At several moments, on a desktop and on a phone, its picture, caption, and verdict must
- * be on the screen, without emoji or overlapping labels. The control plants these faults, and the same checks must find them.
+ * Looks at the simulator's page the way a visitor does. Every variant must show the right verdict,
+ * and every scenario must start healthy and play when it opens. At several points in each run, on a
+ * desktop and on a phone, the picture, caption, and verdict must be on the screen, without emoji or
+ * overlapping labels. The control plants these faults, and the same checks must find them.
  */
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
@@ -13,7 +14,7 @@ import { inspectReports, inspectVerdict } from './page-verdicts.ts';
 import type { TerminalReports } from './verdicts.ts';
 
 const PHONE = { width: 390, height: 800 };
-/** Shares of the length of a run. */
+/** The points at which we check the layout, as fractions of a run's length. */
 const MOMENTS = [0.02, 0.15, 0.3, 0.45, 0.65, 1];
 const PLAYS_WITHIN_MS = 4_000;
 const REJECTED_WITHIN_MS = 20_000;
@@ -79,14 +80,17 @@ function listRuns({ long }: Context): Run[] {
 }
 
 async function open(page: Page, address: string): Promise<void> {
-  // Another fragment alone would not load the page again.
+  // Go to a blank page first, because changing only the URL's fragment wouldn't reload the page.
   await page.goto('about:blank');
   await page.setViewportSize(DESKTOP);
   await page.goto(address);
   await page.locator('.map > *').waitFor({ state: 'attached' });
 }
 
-/** The page that opens first must tell its story without any click, and show the harm after one. */
+/**
+ * Checks that the default scenario plays through to the rejected write without any clicks, and that
+ * one click on "Remove the guard" shows the damage.
+ */
 async function watchFirstRun(
   page: Page,
   context: Context,
@@ -146,7 +150,7 @@ async function inspectRun(page: Page, query: string, context: Context): Promise<
   await save(page, query, context);
   for (const size of [DESKTOP, PHONE]) {
     await page.setViewportSize(size);
-    // The stage learns of its new size in one frame, and is drawn for it in the next.
+    // Wait two frames. The stage detects its new size in the first, and redraws in the second.
     await page.evaluate(
       'new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))',
     );
@@ -167,7 +171,10 @@ async function save(page: Page, name: string, { options }: Context): Promise<voi
 const has = (faults: readonly string[], kind: string): boolean =>
   faults.some((fault) => fault.startsWith(kind));
 
-/** Makes the page of the broken CDN claim that it's fine and draw a resource, and returns which of these lies were caught. */
+/**
+ * Edits the page for the broken CDN variant, so that it claims to be OK and shows a resource that
+ * doesn't exist. Returns which of these lies the checks caught.
+ */
 async function plantLies(page: Page, reports: TerminalReports): Promise<Record<string, boolean>> {
   const variants = reports.get('cdn')!;
   const query = `${new URLSearchParams({ scenario: 'cdn', variant: variants.at(-1)!.name, at: '0' })}`;
@@ -186,10 +193,11 @@ async function plantLies(page: Page, reports: TerminalReports): Promise<Record<s
   };
 }
 
-/** Returns for each planted fault whether the checks have found it. */
+/** Plants faults in the page, and returns which of them the checks found. */
 async function plantFaults(page: Page, reports: TerminalReports): Promise<Record<string, boolean>> {
   const lies = await plantLies(page, reports);
-  // A link to the power outage opens stopped, with eight crashed lights.
+  // This link opens in the middle of the power outage, with playback stopped and eight lights
+  // crashed, so the checks on how a run opens must fail.
   const opening = await inspectOpening(page, 'scenario=traffic-lights&at=6000');
   const plant = async (kind: string, script: string): Promise<boolean> => {
     const before = await page.evaluate<string[]>(FIND_FAULTS);

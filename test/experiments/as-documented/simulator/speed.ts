@@ -18,10 +18,10 @@ const EVENTS = 300_000;
 const MINUTES = 1_000;
 
 export interface Speed {
-  /** Of all algorithms together. */
+  /** The event rate across all algorithms, without safety checks. */
   readonly eventsPerSecond: number;
   readonly checkedEventsPerSecond: number;
-  /** For 1,000 seeds of five members during a simulated minute. */
+  /** The CPU time it takes to simulate five members for one minute, with 1,000 different seeds. */
   readonly minutesSeconds: number;
 }
 
@@ -45,7 +45,7 @@ export function measureSpeed(): Speed {
     }),
   );
   const perSecond = (run: (setup: Setup) => number): number => {
-    // The first run compiles the code.
+    // Warm up the JIT compiler before measuring.
     for (const setup of busy) run(setup);
     let events = 0;
     const seconds = secondsOf(() => {
@@ -66,7 +66,10 @@ export function measureSpeed(): Speed {
   };
 }
 
-/** Five members with a majority lease, of which each one works for a moment about every second, and some faults. */
+/**
+ * Sets up five members that share a majority lease, with three random faults. Each member briefly
+ * takes the lock about once a second.
+ */
 function minuteOf(seed: number): Setup {
   const plan = { kinds: ['crash', 'pause', 'partition'], members: MEMBERS, count: 3 } as const;
   return {

@@ -1,6 +1,7 @@
 /**
- * Runs every scenario with the real command, and checks each verdict against the measurements printed with it. The check
- * doesn't use the simulator's own rule. The control flips each verdict, and the same check must notice.
+ * Runs every scenario with the real command, and checks each verdict against the measurements
+ * printed with it. The check doesn't rely on the simulator's own logic for verdicts. The control
+ * flips each verdict, and the same check must notice.
  */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';

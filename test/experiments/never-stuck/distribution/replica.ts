@@ -16,7 +16,7 @@ locks.distribute(
   'pollers',
   NAMES,
   async (name, grant) => {
-    // A serialized grant has no deadline, so only the resource can reject it.
+    // Use the serialized grant, which has no deadline, so that only Redis can reject a stale write.
     const text = String(grant);
     while (!grant.signal.aborted) {
       await pause(WRITE_EVERY_MS);

@@ -12,9 +12,12 @@ export interface Write {
 }
 
 export class Writes {
-  /** The last write of each name that was not stale. */
+  /** The latest write for each name, not counting stale writes. */
   readonly latest = new Map<string, Write>();
-  /** The writes that followed one with a higher token, or with the same token of another process. */
+  /**
+   * Writes that arrived after a write with a higher token, or after another process's write with
+   * the same token.
+   */
   readonly stale: Write[] = [];
   count = 0;
   /** How many times a name started writing under a new token. */
@@ -22,7 +25,7 @@ export class Writes {
   lastStartMs = 0;
   longestGapMs = 0;
 
-  /** Reads the new writes of a list. */
+  /** Reads the writes that were appended to a Redis list since the last call. */
   async read(redis: Redis, list: string): Promise<void> {
     for (const line of await redis.lrange(list, this.count, -1)) this.#add(JSON.parse(line));
   }

@@ -39,7 +39,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
   'barrier.wait': (locks, limits) => locks.barrier('open').wait(limits),
 };
 
-/** Calls without limits of their own. They end after 2 s at the latest. */
+/** Calls that don't take a timeout. They must give up by themselves within 2 s. */
 export const TRIES: Readonly<Record<string, Call>> = {
   'lock.tryAcquire': (locks) => release(locks.tryAcquire('a')),
   'locks.tryAcquire': (locks) => release(locks.tryAcquire(['a', 'b'])),

@@ -15,14 +15,16 @@ export interface Outage {
   readonly clock: Clock;
   readonly connect: (holder: string, ttl?: string) => LockClient;
   /**
-   * The permitted delay after the limit of a call. A real machine under load needs more than a
-   * simulated one.
+   * How long after its timeout a call may still settle. A real machine under load needs more slack
+   * than a simulated one.
    */
   readonly toleranceMs: number;
   readonly violate: (what: string) => void;
 }
 
-/** Checks that every call ends within its limit. Returns the greatest delay. */
+/**
+ * Checks that every call settles within its timeout. Returns the longest overrun in milliseconds.
+ */
 export async function measureLimits(
   outage: Outage,
   clients: readonly LockClient[],

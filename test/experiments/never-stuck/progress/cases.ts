@@ -20,19 +20,19 @@ import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.t
 
 export interface Case {
   readonly name: string;
-  /** Default: all. */
+  /** The backends that this case applies to. By default, it applies to all of them. */
   readonly backends?: readonly string[];
   run(scene: Scene): Promise<number | string>;
 }
 
 const REDIS = ['redis', 'valkey'];
 const TWO_CONNECTIONS = ['postgres', ...REDIS];
-/** Longer than any backend trusts a silent connection. */
+/** How long a process stays frozen. It's longer than any backend's timeout for idle connections. */
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after request', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
 
-/** The cases of a group run at the same time. */
+/** The groups run one after another, and the cases within a group run concurrently. */
 export const GROUPS: readonly (readonly Case[])[] = [
   [
     { name: 'no second connection', backends: TWO_CONNECTIONS, run: denySecondConnection },
@@ -57,7 +57,10 @@ export const GROUPS: readonly (readonly Case[])[] = [
   [{ name: 'a long queue in one process', run: crowd }],
 ];
 
-/** `waiter` queues behind a healthy holder, and a healthy client behind it. Both must work after the release. */
+/**
+ * Queues `waiter` between a healthy holder and another healthy client, and then releases the lock.
+ * Returns how long it took until both waiting clients had run their callbacks.
+ */
 async function handOver(scene: Scene, waiter: LockClient, fault?: () => unknown): Promise<number> {
   const release = await scene.hold();
   const first = await scene.enqueue(waiter);
@@ -87,8 +90,8 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   await waiter.acquire(`${scene.name}-kept`);
   await eventually(() => proxy.connections === 2, 'both connections');
   await pause(300);
-  // A client replaces its connection after a slow response, so refusing every new connection would
-  // turn this into a full outage on a busy machine.
+  // Allow one connection rather than none. A client replaces its connection after a slow response,
+  // so on a busy machine, rejecting every new connection would cause a full outage.
   proxy.connectionsMax = 1;
   proxy.cut(1);
   const ms = await handOver(scene, waiter);
@@ -96,12 +99,12 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   return ms;
 }
 
-/** The waiter gets a pool of one connection, for a role that may have only one. */
+/** Gives the waiter a pool with one connection, and a role that isn't allowed to open a second. */
 async function limitRole(scene: Scene): Promise<number> {
   const url = new URL(scene.backend.url);
   const admin = new pg.Pool({ connectionString: url.href });
   scene.context.cleanup(() => admin.end());
-  // The first client creates the schema.
+  // Connect as the admin first, to create the schema.
   await scene.connect();
   await admin.query(
     `create role scarce login connection limit 1; ${grantsSql('holdfast', 'scarce')}`,
@@ -124,7 +127,10 @@ async function refuseListen(scene: Scene): Promise<number> {
   return ms;
 }
 
-/** The right is missing at `connect` for one client, and is taken from another one later. */
+/**
+ * Denies access to Redis's pub/sub channels. One client lacks the permission when it connects, and
+ * another loses it afterward.
+ */
 async function refuseChannels(scene: Scene): Promise<string> {
   const admin = new Redis(scene.backend.url);
   scene.context.cleanup(() => admin.disconnect());
@@ -196,7 +202,10 @@ async function killWaiter(scene: Scene): Promise<number> {
   return await measure(work);
 }
 
-/** A directory has no server. The process that has opened it first serves the others, so that one is killed. */
+/**
+ * Restarts the backend while the client is idle. A directory has no server, so we kill the process
+ * that opened it first, which serves the others.
+ */
 async function restart(scene: Scene): Promise<number> {
   const { url, faults } = scene.backend;
   const owner =

@@ -14,7 +14,7 @@ import type { Context } from '../../../../scripts/experiment.ts';
 export interface RunningDatabase {
   readonly store: 'postgres' | 'mysql' | 'mongodb';
   readonly url: string;
-  /** Whether the server runs the slow statement with this label. */
+  /** Checks whether the server is currently running the slow statement with this label. */
   isRunning(label: string): Promise<boolean>;
 }
 

@@ -9,13 +9,13 @@ import type { Foreign } from '../../../../packages/holdfast/src/database/orms/fo
 import type { RunningDatabase } from './databases.ts';
 
 export interface HolderPlan extends Pick<RunningDatabase, 'store' | 'url'> {
-  /** Names the lock, a note and the slow statement. */
+  /** Used as the lock's name, the row's key, and the slow statement's label. */
   readonly name: string;
-  /** The URL of the locks, unless the guard keeps them in its database. */
+  /** The lock backend's URL, or undefined to keep the locks in the guarded database. */
   readonly locks: string | undefined;
-  /** The options of `withLock`. */
+  /** The options to pass to `withLock`. */
   readonly options: { readonly ttl?: number };
-  /** The length of the slow statement, or 0 for none. */
+  /** How long the slow statement takes, or 0 to skip it. */
   readonly seconds: number;
   readonly isGuarded: boolean;
 }
@@ -48,7 +48,7 @@ const woken = once(process, 'message');
 
 async function work(tx: unknown): Promise<void> {
   await notes.write(tx, name, 'holder');
-  // The successor does not overwrite this note.
+  // The successor doesn't overwrite this second row, so it shows whether the holder committed.
   await notes.write(tx, `${name} trace`, 'holder');
   process.send!('holding');
   if (seconds > 0) await SLOW_STATEMENTS[store](tx);

@@ -20,7 +20,7 @@ const START_MS_MAX = 600_000;
 const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
 
 export class Scene implements AsyncDisposable {
-  /** Of the lock. */
+  /** The name of the lock that this case uses. */
   readonly name: string = randomUUID();
   readonly backend: RunningBackend;
   readonly kind: string;
@@ -44,14 +44,14 @@ export class Scene implements AsyncDisposable {
     return client;
   }
 
-  /** A proxy that only this case uses, and the URL that leads through it. */
+  /** Starts a proxy to the backend for this case alone, and returns it along with its URL. */
   async startProxy(): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
     const proxy = await startProxy(Number(ADDRESSES.exec(this.backend.url)![1]));
     this.context.cleanup(() => proxy.close());
     return { proxy, url: this.backend.url.replace(ADDRESSES, `127.0.0.1:${proxy.port}`) };
   }
 
-  /** Resolves when the worker has reached the point that its role names. */
+  /** Starts a worker process, and resolves when it's ready for the fault. */
   async startWorker(
     role: string,
     url = this.backend.url,
@@ -63,7 +63,10 @@ export class Scene implements AsyncDisposable {
     return child.removeAllListeners('exit');
   }
 
-  /** Takes the lock with `run` on a new client. The result ends the work, and resolves when `run` has. */
+  /**
+   * Takes the lock on a new client. Returns a function that releases the lock and waits for
+   * `withLock` to return.
+   */
   async hold(): Promise<() => Promise<void>> {
     const [begun, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const running = (await this.connect()).withLock(this.name, () => {
@@ -77,7 +80,10 @@ export class Scene implements AsyncDisposable {
     };
   }
 
-  /** Resolves when the client is in the queue. `work` resolves when it has had the lock. */
+  /**
+   * Queues the client for the lock, and resolves once it's waiting. The returned `finished` promise
+   * resolves after the client has acquired and released the lock.
+   */
   async enqueue(client: LockClient): Promise<{ readonly work: Promise<void> }> {
     let hasJoined = false;
     const join = (): void => {
@@ -98,7 +104,7 @@ export function releaseOption({ options }: Context): { readonly releaseInBackgro
   return { releaseInBackground: Boolean(options.background) };
 }
 
-/** Returns the time until `work` has ended. Throws if it takes longer than the bound. */
+/** Returns how long the promise takes to resolve. Throws if that's longer than `boundMs`. */
 export async function measure(work: Promise<unknown>, boundMs = BOUND_MS): Promise<number> {
   const beganMs = performance.now();
   await within(work, 'the next waiter', boundMs);

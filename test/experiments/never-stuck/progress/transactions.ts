@@ -17,7 +17,7 @@ import type { RunningDatabase } from './databases.ts';
 import type { HolderPlan } from './holder.ts';
 import { DEFAULT_TTL_MS, measure, releaseOption } from './scene.ts';
 
-/** The default of `idleTimeout` is the TTL, so this bound serves for both. */
+/** `idleTimeout` defaults to the TTL, so the same bound applies to leases and transaction locks. */
 const BOUND_MS = DEFAULT_TTL_MS + 2_000;
 const LONG_STATEMENT_SECONDS = 50;
 const SHORT_STATEMENT_SECONDS = 4;
@@ -34,7 +34,7 @@ export interface TransactionCase {
 export interface Setup {
   readonly context: Context;
   readonly database: RunningDatabase;
-  /** The URL of the locks, unless the guard keeps them in its database. */
+  /** The lock backend's URL, or undefined to keep the locks in the guarded database. */
   readonly locks: string | undefined;
 }
 
@@ -51,7 +51,10 @@ export function listCases({ store }: RunningDatabase): TransactionCase[] {
   );
 }
 
-/** Starts the holder's process. The result runs the case, and returns the time until the successor has committed. */
+/**
+ * Starts the holder's process. Returns a function that runs the case and reports how long the
+ * successor took to commit.
+ */
 export async function prepareCase(
   setup: Setup,
   { lock, fault, isInStatement }: TransactionCase,
@@ -60,7 +63,8 @@ export async function prepareCase(
   const notes = await openNotes(setup);
   const holdfast = await notes.guard({ locks, log, ...releaseOption(context) });
   context.cleanup(() => holdfast.close());
-  // A transaction lock has no lease that could expire, so the server cannot tell a frozen holder from a slow statement.
+  // A transaction lock has no lease that could expire, so the server can't tell that the holder is
+  // frozen until the slow statement finishes.
   const awaitsStatement = lock === 'transaction lock' && fault === 'frozen' && isInStatement;
   const seconds = awaitsStatement ? SHORT_STATEMENT_SECONDS : LONG_STATEMENT_SECONDS;
   const options = lock === 'lease' && !locks ? { ttl: DEFAULT_TTL_MS } : {};
@@ -86,7 +90,10 @@ export async function prepareCase(
   };
 }
 
-/** The result runs the control. It returns whether the successor was stuck until the holder woke and committed. */
+/**
+ * Starts an unguarded holder. Returns a function that runs the control and reports whether the
+ * successor was stuck until the holder resumed and committed.
+ */
 export async function prepareControl(setup: Setup): Promise<() => Promise<boolean>> {
   const notes = await openNotes(setup);
   const locks = await connect(setup.locks ?? setup.database.url, { log });

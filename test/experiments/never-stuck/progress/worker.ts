@@ -14,7 +14,10 @@ const send = (message: string): unknown => process.send!(message);
 process.on('disconnect', () => process.exit());
 
 const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> = {
-  /** One client holds the lock, and one is idle. After the thaw, each tries a free lock once. */
+  /**
+   * Gets frozen while one client holds the lock and another is idle. After the process resumes,
+   * each client gets one attempt at an uncontended lock.
+   */
   async frozen(ttl) {
     const clients = [await open(ttl), await open(ttl)] as const;
     const grant = await clients[0].acquire(name);
@@ -46,17 +49,17 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
     await client.withLock(name, () => pause(step.endsWith('renew') ? Number(ttl) : 0));
   },
 
-  /** Queues many calls while holding another lock. */
+  /** Queues many calls for one lock, while holding a second lock that must not be lost. */
   async crowd(ttl, count) {
     const client = await open(ttl);
     const other = await client.acquire(`${name}-other`);
     const calls: Promise<unknown>[] = [];
     while (calls.length < Number(count)) {
       for (let i = 0; i < 1_000; i++) calls.push(client.acquire(name));
-      // Operations keep their order, so all earlier calls are in the queue after this one.
+      // Operations are applied in order, so once this call returns, all earlier ones are queued.
       await client.withLock(`${name}-last`, () => {});
     }
-    // The last waiters report their long wait.
+    // Give the last waiters time to report that they've been waiting for a long time.
     await pause(2_500);
     send('ready');
     await Promise.race(calls);

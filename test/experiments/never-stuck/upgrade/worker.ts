@@ -36,7 +36,10 @@ async function repeat(task: Outcome['task'], work: () => Promise<unknown>): Prom
   }
 }
 
-/** Loses an update unless the lock of this name excludes all other holders. */
+/**
+ * Reads a count and inserts it as a new row. If two processes hold the lock at once, they insert
+ * the same number.
+ */
 async function add(tx: Pick<pg.Pool, 'query'>, name: string): Promise<void> {
   const { rows } = await tx.query('select count(*) as n from entry where name = $1', [name]);
   await tx.query('insert into entry values ($1, $2)', [name, rows[0].n]);
@@ -45,7 +48,7 @@ async function add(tx: Pick<pg.Pool, 'query'>, name: string): Promise<void> {
 process.on('disconnect', () => process.exit());
 const pool = new pg.Pool({ connectionString: url });
 const log = (level: string, message: string, fields: Record<string, unknown>): void => {
-  // Each process behind the pooler is warned of that when it connects.
+  // Ignore the setup warning that every process gets when it connects through PgBouncer.
   if (fields.isAboutSetup) return;
   if (level === 'warn' || level === 'error') report({ task: 'log', error: message });
 };
@@ -63,7 +66,7 @@ if (locks && holdfast) {
     repeat('withLock', () => holdfast.withLock('short', (tx) => add(tx, 'short'))),
     repeat('lease', () =>
       locks.withLock('lease', async (grant) => {
-        // Outside the guard, which would hide a token that has fallen.
+        // Record the token outside the guard, which would reject a decreased token and hide it.
         await pool.query('insert into seen (token) values ($1)', [grant.token]);
         await holdfast.withFence(grant, (tx) => add(tx, 'lease'));
       }),

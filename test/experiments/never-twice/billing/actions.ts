@@ -14,7 +14,7 @@ export type Decision = EffectReport['actions'][number];
 
 export interface Action {
   readonly call: (db: JobOperations) => Promise<unknown>;
-  /** Absent if the console does not offer the action. */
+  /** The console request, or undefined if the console doesn't offer this action. */
   readonly query: Query | undefined;
   readonly words: readonly string[];
   readonly body?: string;

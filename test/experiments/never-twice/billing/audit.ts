@@ -9,7 +9,10 @@ import type { Shop } from './shop.ts';
 
 const TOOLS = ['console', 'command'] as const;
 
-/** Each charge is stored, or both tools show it to a person. Returns the number of those that are only shown. */
+/**
+ * Checks that every charge either has an invoice, or is shown to the operator by both the console
+ * and the CLI. Returns the number of charges that have no invoice yet.
+ */
 export async function auditOpenCharges(shop: Shop): Promise<number> {
   const { scene, tools } = shop;
   assert.deepEqual(shop.listCharged(2), [], 'customers were charged twice');
@@ -37,7 +40,10 @@ export async function auditOpenCharges(shop: Shop): Promise<number> {
   return shop.listCharged().filter((id) => rows(id).length === 0).length;
 }
 
-/** Only the declined customers are left. All others have one charge, and one invoice with its receipt. */
+/**
+ * Checks that every customer who wasn't declined has exactly one charge, and one invoice with that
+ * charge's receipt.
+ */
 export async function auditEnd(shop: Shop): Promise<Counts> {
   const { scene, tools, customers, declined } = shop;
   const { name } = scene;
@@ -57,12 +63,13 @@ export async function auditEnd(shop: Shop): Promise<Counts> {
       shown.sort(),
       customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'completed'}`).sort(),
     );
-    // A refusal of the provider says nothing about an earlier call whose worker has died, so that effect stays open.
+    // A declined customer's effect may stay unresolved, because a decline says nothing about an
+    // earlier call whose worker died.
     assert.deepEqual(
       (await tools.list(tool, 'effects')).filter(({ id }) => !declined.includes(id)),
       [],
     );
-    // Each command starts a process, so it reads only one receipt.
+    // Only check one receipt through the CLI, because each command starts a new process.
     for (const id of tool === 'console' ? charged : [shop.overlooked]) {
       const { result } = await tools.read<JobDetails>(tool, { api: 'job-data', name, id }, [
         'jobs',

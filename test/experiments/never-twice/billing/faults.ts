@@ -17,7 +17,7 @@ export type Fault = 'kill' | 'short freeze' | 'long freeze' | 'deployment';
 
 const STEPS = ['intent: start', 'call: start', 'response: start', 'response: insert'];
 const FREEZE_MS = { 'short freeze': 1.3 * TTL_MS, 'long freeze': 4 * TTL_MS };
-/** The last fault begins when so many customers have been charged. */
+/** The last fault is injected once this many customers have been charged. */
 const CHARGES = 350;
 
 export async function strikeWorkers(
@@ -32,7 +32,8 @@ export async function strikeWorkers(
     const isDue = () => shop.listCharged().length >= (CHARGES * (at + 1)) / faults.length;
     await until(() => isDue() && listFree().length > 0, 'further charges');
     const victim = random.pick(listFree());
-    // The worst place for a long freeze is between the intent and its call.
+    // The worst time for a long freeze is after recording the intent to call the provider, but
+    // before making the call.
     const step = fault === 'long freeze' ? 'call: start' : random.pick(STEPS);
     struck.add(victim);
     strikes.push(strike(shop, victim, { fault, step }).finally(() => struck.delete(victim)));

@@ -40,18 +40,23 @@ const DECISIONS: readonly Decision[] = [
   'reopen',
   'acknowledge',
 ];
-/** Each command starts a process, so it is the rarest way. */
+/**
+ * The fraction of actions that go through the CLI. It's small because each command starts a
+ * process.
+ */
 const COMMAND_SHARE = 0.05;
 
 export class Operator {
-  /** How often each action and each way has succeeded. */
+  /** How many times each action has succeeded, and how often through each interface. */
   readonly counts: Record<string, number> = {};
   readonly #shop: Shop;
   readonly #holdfast: Guard;
   readonly #random: Random;
-  /** The reports in tabs that the operator has left open. */
+  /**
+   * Effect reports that the operator saw earlier, as if they were still open in old browser tabs.
+   */
   readonly #oldReports: EffectReport[] = [];
-  /** Each resolves to whether it has succeeded. */
+  /** The actions that the operator picks from. Each resolves to true if it was accepted. */
   readonly #moves: Readonly<Record<string, () => Promise<boolean>>> = {
     retry: () => this.#withJob((job) => repairJob('retry', job)),
     restart: () => this.#withJob((job) => repairJob('restart', job)),
@@ -91,7 +96,10 @@ export class Operator {
     if (await this.#moves[name]!()) this.#count(name);
   }
 
-  /** Undoes each cancel and `abandon`, and decides each doubt. Returns whether anything was left to repair. */
+  /**
+   * Retries cancelled and failed jobs, and resolves every open effect. Returns false if there was
+   * nothing left to repair.
+   */
   async repairAll(): Promise<boolean> {
     const { scene, declined } = this.#shop;
     const effects = await this.#shop.listEffects();
@@ -103,7 +111,7 @@ export class Operator {
     const left = items.filter(
       ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'completed'),
     );
-    // A job that was blocked by an effect must resume automatically.
+    // Don't retry jobs that are blocked by an effect, because they must resume by themselves.
     for (const job of left)
       if (['cancelled', 'failed'].includes(job.state) && !job.effect)
         await this.#do(repairJob('retry', job));
@@ -123,7 +131,11 @@ export class Operator {
     );
   }
 
-  /** The order matters: read the report, see that the caller has ended, and only then ask the provider. */
+  /**
+   * Resolves an effect truthfully. It checks that the original caller is gone before asking the
+   * provider, because otherwise the charge could arrive right after the provider said there was
+   * none.
+   */
   async #decide(
     effect: EffectReport,
     choose: (truthful: Decision[]) => Decision | undefined,
@@ -140,7 +152,9 @@ export class Operator {
     if (decision === 'response') this.#shop.responded.add(effect.id);
   }
 
-  /** The live process whose call could still make a second charge. */
+  /**
+   * Finds the live process, if any, whose call to the provider could still cause a second charge.
+   */
   #findCaller({ mayStillCall, holder }: EffectReport): Replica | undefined {
     if (!mayStillCall || this.#shop.mode === 'key') return undefined;
     const caller = this.#shop.scene.replicas.find(({ pid }) => holder.endsWith(`:${pid}`));
@@ -157,7 +171,10 @@ export class Operator {
     return true;
   }
 
-  /** The job is an invoice, a run or the newsletter. */
+  /**
+   * Applies an action to a random job in the given state. That may be an invoice, a scheduled run,
+   * or the newsletter.
+   */
   async #withJob(
     toAction: (job: JobReport) => Action,
     state = this.#random.pick(STATES),
@@ -174,7 +191,10 @@ export class Operator {
     );
   }
 
-  /** Resolves to false if the action is refused, as it is when a worker was faster. */
+  /**
+   * Performs an action through a random interface. Resolves to false if it's rejected, for example
+   * because a worker changed the job first.
+   */
   async #do(action: Action): Promise<boolean> {
     const usual = action.query && this.#random.chance(0.6) ? 'console' : 'library';
     const way = this.#random.chance(COMMAND_SHARE) ? 'command' : usual;

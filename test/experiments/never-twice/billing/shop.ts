@@ -14,7 +14,7 @@ import { Tools } from './tools.ts';
 
 export const BILLING_MS_MAX = 300_000;
 const CUSTOMERS = 500;
-/** More calls than a job with a key makes if it's limited to three retries. */
+/** Enough lost messages to use up the retries of a job that has an idempotency key. */
 const MANY_LOSSES = 40;
 
 export class Shop {
@@ -30,10 +30,12 @@ export class Shop {
    */
   readonly overlooked: string;
   readonly newsletter: JobId;
-  /** The customers whose response is known to have been saved. */
+  /** The customers for whom we know that Holdfast has saved the provider's response. */
   readonly responded: Set<string> = new Set();
   readonly #slow: readonly string[];
-  /** The charges about which the provider can say nothing yet. */
+  /**
+   * The customers whose charges the provider is still processing, so it can't report on them yet.
+   */
   readonly #pending = new Set<string>();
 
   constructor(scene: Scene, mode: Charge['mode'], retries?: number) {
@@ -69,7 +71,10 @@ export class Shop {
     return this.customers.filter((id) => this.account(id).receipts.length >= times);
   }
 
-  /** Loses requests and responses, so that there are doubts even with keys. A few cards fail until `respondSlowly`. */
+  /**
+   * Makes the provider lose requests and responses, so that some effects end up in doubt even with
+   * idempotency keys. It also declines a few cards until `respondSlowly` is called.
+   */
   disturbProvider(): void {
     const count = this.mode === 'key' ? MANY_LOSSES : 1;
     for (const id of this.#selectEvery(50, 3))
@@ -80,7 +85,10 @@ export class Shop {
     this.account(this.overlooked).losses = Array(100_000).fill('response');
   }
 
-  /** The responses for a few customers come only after the operator has abandoned their effects. */
+  /**
+   * Delays the provider's response for a few customers until the operator has abandoned their
+   * effects.
+   */
   async respondSlowly(): Promise<void> {
     const { holdfast } = this.scene.place;
     for (const id of this.#slow) {
@@ -107,7 +115,10 @@ export class Shop {
       });
   }
 
-  /** Returns the receipt, an empty text if there was no charge, and `undefined` if the provider cannot tell yet. */
+  /**
+   * Returns the customer's receipt, an empty string if there was no charge, or `undefined` if the
+   * charge is still pending.
+   */
   async askProvider(id: string): Promise<string | undefined> {
     const response = await fetch(`${this.scene.place.provider.url}/${id}`, {
       headers: { connection: 'close' },
@@ -116,7 +127,10 @@ export class Shop {
     return this.#pending.has(id) ? undefined : receipt;
   }
 
-  /** Fails if an effect lacks a response that was saved before. A later repair would hide that loss. */
+  /**
+   * Lists the effects, and fails if one has lost a response that was saved earlier. We check every
+   * time, because a later repair would hide the loss.
+   */
   async listEffects(): Promise<readonly EffectReport[]> {
     const { replicas, place } = this.scene;
     const saved = new Set([

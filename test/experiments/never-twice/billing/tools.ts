@@ -21,7 +21,7 @@ interface Lists {
   readonly effects: EffectReport;
 }
 
-/** The jobs of 500 customers then take several pages. */
+/** Small enough that listing 500 customers' jobs takes several pages. */
 const PAGE_SIZE = '200';
 
 export function bundleCommand(): string {

@@ -12,7 +12,9 @@ import { isolated } from '../../support/hosts.ts';
 import { joinParts, type Part } from './part.ts';
 
 const PROGRAM = new URL('./database-worker.ts', import.meta.url);
-/** Longer than the TTL, so that other processes take over. */
+/**
+ * How long a process stays paused. It's longer than the TTL, so that another process takes over.
+ */
 const STOP_MS = 6_000;
 const PATIENCE_MS = 90_000;
 
@@ -66,7 +68,10 @@ async function runOn(context: Context, name: StoreName): Promise<Part> {
   };
 }
 
-/** `runs` has the newest first. A skipped period names its last run in its reason. */
+/**
+ * Counts the runs that were neither billed nor reported as skipped. `runs` is sorted newest first.
+ * One skipped entry can cover a range of runs, and its error says where that range ends.
+ */
 function countLost(runs: readonly ScheduledRunReport[], bills: readonly string[]): number {
   const periods = runs
     .filter(({ id, state }) => state === 'skipped' || (state === 'completed' && bills.includes(id)))

@@ -1,6 +1,6 @@
 /**
- * Prints a year of scheduled runs in eight time zones, as computed on a host whose own zone is
- * `TZ`.
+ * Reports a hash of a year of scheduled runs in eight time zones. The parent sets `TZ` to check
+ * that the host's own time zone makes no difference.
  */
 import { createHash } from 'node:crypto';
 import {
@@ -12,7 +12,9 @@ const ZONES = [
   ...['UTC', 'Europe/Berlin', 'America/New_York', 'Australia/Lord_Howe'],
   ...['America/St_Johns', 'Asia/Kolkata', 'America/Santiago', 'Africa/Casablanca'],
 ];
-/** Most clocks change on a Sunday. */
+/**
+ * These schedules fall in the early hours, when daylight saving time changes, usually on a Sunday.
+ */
 const EXPRESSIONS = ['30 2 * * *', '0 2,3 * * *', '*/30 1-3 * * SUN'];
 const BEGIN_MS = Date.UTC(2027, 0, 1);
 const END_MS = Date.UTC(2028, 0, 1);
@@ -27,7 +29,8 @@ for (const timeZone of ZONES) {
     for (;;) {
       const atMs = nextMoment(expression, lastMs);
       if (atMs === undefined || atMs >= END_MS) break;
-      // A question from any moment in between, forwards or backwards, must have the same answer.
+      // We must find the same run by searching forward from any earlier time, and by searching
+      // backward.
       const betweenMs = Math.floor((lastMs + atMs) / 2);
       const isOne =
         atMs > lastMs &&

@@ -1,7 +1,7 @@
 /** The result type for each part of `prove cron`. */
 import type { Results } from '../../../../scripts/experiment.ts';
 
-/** `twice` counts runs with two effects in the control. */
+/** `twice` is the number of scheduled runs that the control billed twice. */
 export interface Part {
   readonly ok: boolean;
   readonly meetsTargets?: boolean;
@@ -9,7 +9,10 @@ export interface Part {
   readonly twice?: number;
 }
 
-/** Joins the runs of one part on several stores. The control counts only if it has broken on each. */
+/**
+ * Combines one part's results from several stores. The control only passes if it did damage on
+ * every store.
+ */
 export function joinParts(parts: readonly Part[]): Part {
   return {
     ok: parts.every(({ ok }) => ok),

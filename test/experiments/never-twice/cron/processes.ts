@@ -17,11 +17,16 @@ import { joinParts, type Part } from './part.ts';
 const PROCESSES = 5;
 const SCHEDULES = 5;
 const NAMES = Array.from({ length: SCHEDULES }, (_, i) => `s${i}`);
-/** Longer than the TTL, so that other processes take over. */
+/**
+ * How long a process stays paused. It's longer than the TTL, so that another process takes over.
+ */
 const STOP_MS = 5_000;
 const RECOVERY_MS_MAX = 60_000;
 
-/** On the backend that `--backend` names. Otherwise on a directory, and with `--long` on all backends. */
+/**
+ * Runs on the backend given by `--backend`. The default is a directory, or every backend with
+ * `--long`.
+ */
 export async function runProcesses(context: Context): Promise<Part> {
   const parts: Part[] = [];
   for (const target of chooseBackends(context)) {
@@ -109,7 +114,7 @@ function readLines(path: string): string[] {
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : [];
 }
 
-/** How many lines of the file are there a second time. */
+/** Counts the duplicate lines in a file. */
 function countTwice(path: string): number {
   const lines = readLines(path);
   return lines.length - new Set(lines).size;

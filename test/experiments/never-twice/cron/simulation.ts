@@ -1,6 +1,7 @@
 /**
- * Simulates processes that share one schedule, under pauses, partitions, and lost and late messages. Each run writes a
- * bill. No run may be billed twice, every run that began must be billed or reported as failed, and runs must resume after the faults.
+ * Simulates processes that share one schedule, under pauses, partitions, and lost and late
+ * messages. Each run writes a bill. No run may be billed twice, every run that began must be billed
+ * or reported as failed, and runs must resume after the faults.
  */
 
 import type { Backend } from '../../../../packages/holdfast/src/backend/contract.ts';
@@ -22,9 +23,9 @@ import {
 export interface Simulation extends Pick<Setup, 'faults'> {
   readonly seed: number;
   readonly runs: number;
-  /** For the control: the resource checks neither tokens nor run IDs. */
+  /** True for the control, whose resource checks neither fencing tokens nor run IDs. */
   readonly isUnguarded?: boolean;
-  /** Replaces the random faults with one in the holder, this many steps after the first run is due. */
+  /** If set, the only fault hits the lock holder, this many steps after the first run is due. */
   readonly faultAtStep?: number;
 }
 
@@ -60,7 +61,7 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
   await world.run(endMs);
   world.stopFaults();
   const begun = [...bills.begun];
-  // Attempts that were lost, and requests that arrive late, end within this time.
+  // Leave enough time for interrupted attempts to be taken over and for late requests to arrive.
   await world.run(world.clock.now() + 12 * TTL_MS);
   const failed = await failures.end();
   for (const [id, count] of bills.counts)
@@ -78,7 +79,7 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
   };
 }
 
-/** Collects the IDs of the runs that were reported as failed, because they were interrupted too often. */
+/** Collects the IDs of the runs that failed because they were interrupted too many times. */
 function collectFailures(backend: Backend): { end(): Promise<Set<string>> } {
   const ids = new Set<string>();
   const ended = new AbortController();
@@ -128,12 +129,15 @@ class Bills {
       if (this.counts.has(run.id)) return;
     }
     await sleep(process.clock, process.random.next() * process.random.pick(this.#worksMs));
-    // The bill and the end of the job are one step, as in a transaction.
+    // Check the token and write the bill in one atomic step, as a transaction would.
     if (!this.#isUnguarded) this.#admit(run);
     this.counts.set(run.id, (this.counts.get(run.id) ?? 0) + 1);
   }
 
-  /** Stands in for a guard, whose disk has no place in simulated time. */
+  /**
+   * Checks the fencing token like a guard. A real guard needs disk I/O, which doesn't work in
+   * simulated time.
+   */
   #admit({ token, ensureHeld }: ScheduledRun): void {
     ensureHeld();
     if (token < this.#mark)

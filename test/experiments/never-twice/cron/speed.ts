@@ -9,7 +9,7 @@ import type { Part } from './part.ts';
 
 const IDLE_SCHEDULES = 10_000;
 const IDLE_PERCENT_MAX = 1;
-/** Includes each schedule's check of the clock, which comes every 30 s. */
+/** Long enough to include the clock check that each schedule makes every 30 s. */
 const IDLE_MS = 35_000;
 const DELAYS = 15;
 const DELAY_MS_MAX = 50;
@@ -41,7 +41,7 @@ export async function measureSpeed({ scratch }: Context): Promise<Part> {
   };
 }
 
-/** The processor time of this process, in percent of a core. */
+/** Measures this process's CPU usage while it's idle, as a percentage of one core. */
 async function measureIdle(): Promise<number> {
   const before = process.cpuUsage();
   const sinceMs = performance.now();

@@ -1,4 +1,7 @@
-/** The controls: bugs that the model has to find, as patches to Holdfast's source code. Holdfast once had the first four. */
+/**
+ * The controls: bugs that the model has to find, as patches to Holdfast's source code. The first
+ * four are bugs that Holdfast once had.
+ */
 import { readFileSync } from 'node:fs';
 import type { DatabaseName } from '../../../suites/job-model/databases.ts';
 
@@ -15,7 +18,7 @@ export const BUGS = {
     database: 'sqlite',
     breaks: [
       'an older job never runs after a newer one, unless an operator asks for that',
-      'jobs with the same key run one at a time',
+      'jobs with the same ordering key run one at a time',
       "a replaced or cancelled attempt can't commit",
     ],
     patches: [
@@ -62,8 +65,9 @@ export const BUGS = {
   },
   'any change of checkpoint resets the retries': {
     database: 'sqlite',
-    // If an operator's process crashes during a retry, the model allows for that retry to land at any
-    // time, so it stops counting the job's errors. It then only sees that the job never settles.
+    // The model may report either promise. If an operator's process crashes while retrying a job,
+    // that retry could land at any time, so the model stops counting the job's errors. It can then
+    // only notice that the job never settles.
     breaks: [
       'a failing job eventually fails',
       'once the faults stop, every job settles and every call returns',
@@ -78,7 +82,8 @@ export const BUGS = {
   },
   'onFailure commits before the job is marked as failed': {
     database: 'sqlite',
-    // The job can also be seen as waiting for `onFailure` after that has committed.
+    // The model may report either promise, because with this bug, a job can also appear to be
+    // waiting for an `onFailure` that has already committed.
     breaks: [
       'onFailure commits at most once for each failure',
       'onFailure commits before anything else happens to the job or its ordering key',

@@ -1,4 +1,7 @@
-/** Kills the process if its event loop stays blocked. The model's own timeouts can't fire in that case, so it would hang forever. */
+/**
+ * Kills the process if its event loop stays blocked. The model's own timeouts can't fire in that
+ * case, so the process would hang forever.
+ */
 import { writeSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
 

@@ -29,7 +29,8 @@ if (task.bug) {
 const { startDatabase } = await import('../../../suites/job-model/databases.ts');
 const { search } = await import('../../../suites/job-model/search.ts');
 
-// Durability isn't under test, and syncing a disk would take most of the time.
+// Keep the database in memory if there's room. We aren't testing durability, and disk syncs would
+// take most of the time.
 const memory = existsSync(MEMORY) ? statfsSync(MEMORY) : undefined;
 if (memory && memory.bavail * memory.bsize > MEMORY_BYTES_MIN) process.env.TMPDIR = MEMORY;
 

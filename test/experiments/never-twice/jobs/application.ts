@@ -35,16 +35,19 @@ export interface Import {
    */
   readonly until: string;
   readonly killsWorker?: boolean;
-  /** Its first transaction takes this long. */
+  /** How long the import's first transaction stays open. */
   readonly transactionMs?: number;
-  /** It ends by returning its result, and not with `job.complete`. */
+  /** If true, the handler returns its result instead of calling `job.complete`. */
   readonly returns?: boolean;
   /** Makes the control store each page in a separate transaction, outside `job.saveCheckpoint`. */
   readonly isUnfenced?: boolean;
 }
 
 export interface Charge {
-  /** With `no effect`, the control calls the provider directly, and stores the response with `job.complete`. */
+  /**
+   * `no effect` is the control, which calls the provider directly and stores the response with
+   * `job.complete`.
+   */
   readonly mode: 'key' | 'no key' | 'recover' | 'no effect';
   readonly killsWorkerIn?: 'call' | 'store';
 }
@@ -52,7 +55,10 @@ export interface Charge {
 type BillingPlan = Charge & { readonly retries?: number | undefined };
 
 export interface FailingExport {
-  /** With `crash`, the job has `atMostOnce`, and its handler waits for the proof to kill the process. */
+  /**
+   * Why the job fails. With `crash`, the job has `atMostOnce`, and its handler waits for the proof
+   * to kill the process.
+   */
   readonly cause: 'error' | 'timeout' | 'crash';
   /** Makes the control record the failure in a `catch` block instead of in `onFailure`. */
   readonly usesCatch?: boolean;
@@ -63,12 +69,15 @@ const EXPORT_OPTIONS = {
   timeout: { retries: 0, timeout: '100ms' },
   crash: { atMostOnce: true },
 } as const;
-/** A failure updates the job's row three times: to give up on the job, to claim it for `onFailure`, and to fence that handler. */
+/**
+ * A failure updates the job's row three times: to give up on the job, to claim it for `onFailure`,
+ * and to fence the `onFailure` transaction.
+ */
 const FAILURE_PHASES = ['give up', 'claim', 'fence'];
 const PAGES_MIN = 3;
 const DOWNLOAD_MS = 250;
 
-/** What a proof can ask of a process. */
+/** Creates the functions that a proof can call remotely in a worker process. */
 export function createCalls(app: Application) {
   const { holdfast, notes, steps } = app;
   const upload = (tx: unknown, name: string, payload: Import) =>
@@ -111,12 +120,17 @@ export function createCalls(app: Application) {
   };
 }
 
-/** Each write makes a new row, so that no key hides a repeated one. */
+/**
+ * Inserts a row under a random key, so that a duplicate write can't hide by overwriting the first.
+ */
 function insert({ notes }: Application, tx: unknown, [id, value]: [string, string]) {
   return andThen(notes.write(tx, `${id}#${randomUUID()}`, value), () => value);
 }
 
-/** The result begins with the number of pages. Its rest differs in each attempt, so callers agree only on the stored one. */
+/**
+ * Imports pages, and returns the page count followed by a random string. Each attempt picks a
+ * different string, so callers only agree if they all get the stored result.
+ */
 async function importPages(
   app: Application,
   job: Job<unknown, number>,
@@ -160,7 +174,7 @@ function defineExport(app: Application, name: string, { cause, usesCatch }: Fail
       throw error;
     }
   };
-  // After a crash, the failure starts in a process that never ran the handler.
+  // After a crash, the failure is handled by a process that never ran the job's handler.
   if (cause === 'crash') steps.expectUpdates(FAILURE_PHASES);
   holdfast.defineJob(name, handler, {
     ...EXPORT_OPTIONS[cause],
@@ -182,7 +196,10 @@ async function failExport(
   throw new Error('The report could not be rendered.');
 }
 
-/** All runs fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
+/**
+ * Defines the billing schedule and its jobs. Every run bills the same month, so it enqueues the
+ * same job IDs. There's also a newsletter job, which always throws after sending its email.
+ */
 function defineBilling(
   app: Application,
   { name, ids, plan }: { name: string; ids: readonly string[]; plan: BillingPlan },
@@ -245,7 +262,10 @@ function describeCharge(
   ];
 }
 
-/** It ignores the signal, which is the worst case: a paused process still calls after its deadline. */
+/**
+ * Calls the payment provider. It deliberately ignores the abort signal, which is the worst case,
+ * because a paused process then makes the call after its deadline.
+ */
 export async function callProvider(
   { steps, provider }: Application,
   id: string,
@@ -258,7 +278,10 @@ export async function callProvider(
   return receipt;
 }
 
-/** A kept connection could expire during a pause, which would add a fault that is not planned. */
+/**
+ * Sends a request on a new connection. A keep-alive connection could time out during a pause, which
+ * would add an unplanned fault.
+ */
 async function ask(url: string, options: object): Promise<string> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     request(url, { ...options, agent: false }, resolve)

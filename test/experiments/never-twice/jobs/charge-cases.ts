@@ -15,20 +15,23 @@ import type { ReplicaOptions, Scene } from './scene.ts';
 import type { Counts } from './stage.ts';
 import { until } from './waiting.ts';
 
-/** Longer than the drain of a worker. */
+/** Longer than a worker waits for its jobs during a graceful shutdown. */
 const SLOW_CALL_MS = 7_000;
 
 function openFleet(scene: Scene, options?: ReplicaOptions): Promise<Fleet> {
   return new Fleet(scene, (worker) => worker.call('defineCharge', scene.name), options).open();
 }
 
-/** The first half has keys. */
+/** Enqueues the first half of the charges with idempotency keys, and the second half without. */
 async function startBothKinds(scene: Scene, ids: readonly string[]): Promise<void> {
   await startCharges(scene, ids.slice(0, ids.length / 2), { mode: 'key' });
   await startCharges(scene, ids.slice(ids.length / 2), { mode: 'no key' });
 }
 
-/** Each worker gets SIGTERM while all its slots await the provider. In one turn of three, the responses come only after the drain. */
+/**
+ * Sends SIGTERM to each worker while all its jobs are waiting for the provider. Every third time,
+ * the responses only arrive after the worker's drain timeout.
+ */
 export async function deploy(scene: Scene): Promise<Counts> {
   const { provider } = scene.place;
   const fleet = await openFleet(scene);
@@ -51,7 +54,10 @@ export async function deploy(scene: Scene): Promise<Counts> {
   return { ...(await checkStored(scene, all)), 'rolling deployments': 2 };
 }
 
-/** The responses arrive while the database is down, and their attempts and time limits end before it is back. */
+/**
+ * The provider responds while the database is down. The database stays down until the attempts'
+ * leases and the calls' timeouts have expired.
+ */
 export async function stopDatabase(scene: Scene): Promise<Counts> {
   const { provider, database } = scene.place;
   const { workers } = await openFleet(scene);
@@ -74,8 +80,9 @@ export async function stopDatabase(scene: Scene): Promise<Counts> {
 }
 
 /**
- * Each pair has a charge with a key and one without. After the restore, all are requested again. If neither the backup nor
- * a running process knows of a charge, only a key can prevent a second one: the control has none.
+ * Restores the database from a backup, and then requests every charge again. Each pair has one
+ * charge with an idempotency key and one without. If neither the backup nor a running process knows
+ * about a charge, only the key can prevent a duplicate, so the charge without one is the control.
  */
 export async function restore(scene: Scene): Promise<Counts> {
   const { provider, database, holdfast } = scene.place;
@@ -117,8 +124,9 @@ export async function restore(scene: Scene): Promise<Counts> {
 }
 
 /**
- * The poison job charges once, and keeps the response if it got that far. The other jobs have
- * idempotency keys, so they recover without manual intervention.
+ * Runs a job that kills every worker that runs it. It must charge only once, and its response must
+ * be kept if one was saved. The other jobs have idempotency keys, so they must recover without
+ * manual intervention.
  */
 export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Counts> {
   const { provider, holdfast } = scene.place;
@@ -142,7 +150,10 @@ export async function poisonWorkers(scene: Scene, payload: Charge): Promise<Coun
   return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };
 }
 
-/** While the jobs run, all three processes also request the same effects concurrently. */
+/**
+ * Runs jobs on pools of two connections, while all three workers also race to run the same
+ * standalone effects.
+ */
 export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   const { workers } = await openFleet(scene, { poolSize: 2 });
   const [ids, direct] = [scene.listIds(40), scene.listIds(40, 'direct')];

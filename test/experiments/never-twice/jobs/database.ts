@@ -12,12 +12,15 @@ import { until } from './waiting.ts';
 
 export interface Database extends Accidents {
   readonly address: string;
-  /** The connections of the proof itself. */
+  /** The proof's own connection to the database, separate from the workers'. */
   readonly notes: Notes;
 }
 
 interface Accidents {
-  /** A server crashes, and stays down during `meanwhile`. On SQLite, another program holds the write lock. */
+  /**
+   * Crashes the server, and restarts it after `meanwhile`. On SQLite, it holds the write lock
+   * instead.
+   */
   outage(meanwhile: () => Promise<unknown>): Promise<void>;
   backUp(): Promise<void>;
   restore(): Promise<void>;
@@ -48,12 +51,16 @@ async function replaceFolder(from: string, to: string): Promise<void> {
   await promisify(execFile)('cp', ['-a', from, to]);
 }
 
-/** A file that is open in other processes is restored through SQLite's backup API, as by `.restore` in its shell. */
+/**
+ * Implements outages and restores for SQLite. Other processes have the file open, so we restore it
+ * through the backup API, as the SQLite shell's `.restore` does.
+ */
 async function onFile(path: string, backup: string): Promise<Accidents> {
   const open = await loadSqlite('better-sqlite3');
   const copy = async (from: string, to: string): Promise<void> => {
     const source = open(from);
-    // If the target is busy, the driver reports a success with no pages.
+    // Retry until pages were copied, because the driver reports success with zero pages if the
+    // target is busy.
     await until(async () => (await source.backup(to)).totalPages > 0, 'a copy of the file');
     source.close();
   };

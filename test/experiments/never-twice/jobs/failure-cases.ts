@@ -1,5 +1,5 @@
 /**
- * Strikes a worker at each step of a job that fails with an error, a timeout, or a crash under
+ * Injects a fault at each step of a job that fails with an error, a timeout, or a crash under
  * `atMostOnce`. The steps run from the handler's error to the commit of `onFailure`, whose write
  * must commit exactly once.
  *
@@ -15,7 +15,10 @@ import type { Counts, Stage } from './stage.ts';
 
 type Cause = FailingExport['cause'];
 
-/** Polls and renewals run at the same time, so this only matches the requests that every failure sends. */
+/**
+ * The steps that get a fault. It only matches requests that every failure sends, because polls and
+ * renewals happen at unpredictable times.
+ */
 const STRUCK = new RegExp(
   `^(${[
     'throw: (start|set|select|find|begin)',
@@ -26,7 +29,10 @@ const STRUCK = new RegExp(
     'after write: (start|commit\\w*)',
   ].join('|')})$`,
 );
-/** The short form strikes an error at each step, and the other causes only where they commit. */
+/**
+ * In a short run, timeouts and crashes only get faults at these steps, while errors get them at
+ * every step.
+ */
 const COMMITS = /^(give up: update|after write: commit)/;
 const BEFORE_FENCE = /^(claim: (set|select|find|begin)|fence: update)/;
 const CONTROL_FAULT: Fault = { kind: 'SIGKILL', step: 'give up: update' };
@@ -65,7 +71,8 @@ function selectFaults(stage: Stage, steps: readonly string[], cause: Cause): Fau
   const selected = steps
     .filter((step) => stage.context.long || cause === 'error' || COMMITS.test(step))
     .filter((step) => cause !== 'crash' || !step.startsWith('throw'));
-  // A worker that notices its pause gives up by itself, so only these pauses test the fence.
+  // Add pauses that the worker can't detect. A worker that notices its pause gives up by itself, so
+  // the database would never have to fence it off.
   const unnoticed = selected
     .filter((step) => BEFORE_FENCE.test(step))
     .map((step): Fault => ({ kind: 'unnoticed SIGSTOP', step }));
@@ -96,7 +103,10 @@ async function loseWrite(stage: Stage, scene: Scene): Promise<Counts> {
   return { 'control: failures never written by a catch block': 1 };
 }
 
-/** Returns the committed writes. A paused worker resumes and shuts down first, so that no stale write can come after the count. */
+/**
+ * Fails a job under a fault, and returns the writes that committed. A paused worker is resumed and
+ * shut down first, so that no stale write can arrive after we count.
+ */
 async function failUnder(
   stage: Stage,
   scene: Scene,

@@ -13,7 +13,7 @@ export interface Fault {
 
 const WRITE = /(?<=: )(commit\w*|insert|update)/;
 
-/** Returns the steps of a process that no fault strikes. */
+/** Runs a process without any faults, and returns the steps that it went through. */
 export function findSteps(
   stage: Stage,
   run: (scene: Scene, replica: Replica) => Promise<unknown>,
@@ -42,8 +42,9 @@ export function startVictim(scene: Scene, { kind, step }: Fault): Promise<Replic
 }
 
 /**
- * Strikes when the victim has reached its step, and then calls `takeOver`. A paused victim goes on once that has resolved.
- * Returns how long that took, unless the fault needs or allows no takeover.
+ * Injects the fault when the victim reaches its breakpoint, and then calls `takeOver`. A paused
+ * victim resumes afterward. Returns how long the takeover took, or undefined if this fault doesn't
+ * lead to one.
  */
 export async function strike(
   scene: Scene,
@@ -54,7 +55,8 @@ export async function strike(
   if (kind === 'SIGKILL') await victim.kill();
   if (kind === 'SIGTERM') await Promise.all([victim.terminate(), victim.signal('SIGCONT')]);
   if (kind === 'lost answer') await loseAnswer(scene, victim, step);
-  // On SQLite, nothing can end a paused transaction. Such a case proves only that no harm follows.
+  // On SQLite, nothing can abort a paused process's transaction, so there's no takeover. These
+  // cases only prove that the pause does no damage.
   const blocksOthers = !scene.hasServer && isInTransaction && kind.endsWith('SIGSTOP');
   const resumeLate = () => pause(1.5 * TTL_MS).then(() => victim.signal('SIGCONT'));
   await unlessStuck(
@@ -70,9 +72,11 @@ export async function strike(
 async function loseAnswer({ place }: Scene, victim: Replica, step: string): Promise<void> {
   const proxy = victim.proxy!;
   const [write] = WRITE.exec(step)!;
-  // On PostgreSQL, a routine runs the update that takes jobs.
+  // On PostgreSQL, the update that claims jobs runs inside a stored routine called with "take
+  // jobs".
   const request = new RegExp(`(${write === 'update' ? 'update|take jobs' : write})\\b`);
-  // The driver of MongoDB repeats a write once, which would hide the loss from the library.
+  // Drop two responses on MongoDB, because its driver retries a write once and would hide a single
+  // loss.
   proxy.loseAnswers(request, place.store === 'mongodb' ? 2 : 1);
   victim.signal('SIGCONT');
   await until(() => proxy.lostAnswers > 0, 'a lost answer');

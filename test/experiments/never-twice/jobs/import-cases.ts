@@ -12,7 +12,10 @@ import type { Counts } from './stage.ts';
 import { unlessStuck, until } from './waiting.ts';
 
 const IMPORTS = 4;
-/** More than a job has retries, or may have crashes. */
+/**
+ * More than a job's limits on retries and crashes, so the job fails if a deployment counts as
+ * either.
+ */
 const DEPLOYMENTS = 6;
 
 function openFleet(scene: Scene, options?: ReplicaOptions): Promise<Fleet> {
@@ -26,7 +29,10 @@ async function beginImports(scene: Scene): Promise<string[]> {
   return ids;
 }
 
-/** One starter dies after its own transaction, and one in the middle of `run`. No process asks for their jobs again. */
+/**
+ * Kills one process right after it commits the transaction that enqueues a job, and another in the
+ * middle of `enqueueAndWait`. Both jobs must finish without being enqueued again.
+ */
 export async function killStarters(scene: Scene): Promise<Counts> {
   const { name } = scene;
   const [web, script, worker] = await Promise.all([scene.start(), scene.start(), scene.start()]);
@@ -69,16 +75,19 @@ export async function restore(scene: Scene): Promise<Counts> {
   const { database } = scene.place;
   const fleet = await openFleet(scene);
   const ids = await beginImports(scene);
-  // This backup has the attempts that still run. Only their counts of commits are older.
+  // After the first restore, the rows still name the attempts that are running, but with outdated
+  // commit counts.
   await database.backUp();
   await restoreUnder(scene, ids);
-  // The second time, it has attempts of workers that are gone, and lacks a job that a caller awaits.
+  // After the second restore, the rows name attempts whose workers are gone, and a job that a
+  // caller is waiting for is missing.
   await fleet.deploy();
   const late = `${scene.name}/late`;
   const outcome = fleet.workers[0]!.try('run', scene.name, late, describeImport(scene));
   await waitForPages(scene, [late]);
   await restoreUnder(scene, ids);
-  // The job might as well have been pruned, so it's up to the caller to enqueue it again.
+  // A missing job could also have been pruned, so Holdfast leaves it to the caller to enqueue it
+  // again.
   assert.equal((await unlessStuck(outcome, 'the lost job')).code, 'not-found');
   assert.equal(await scene.place.holdfast.jobs.get(scene.name, late), undefined);
   await startImports(scene, [late]);
@@ -132,7 +141,8 @@ async function checkAfterOutage(scene: Scene, ids: readonly string[]): Promise<C
 }
 
 /**
- * Other jobs are claimed along with the poison job, so its crash kills them before they can commit.
+ * Runs a job that kills every worker that runs it. Other jobs are claimed along with it and are
+ * interrupted by the crash, but they must still finish.
  */
 export async function poisonWorkers(scene: Scene): Promise<Counts> {
   const deadly = `${scene.name}/deadly`;
@@ -146,7 +156,10 @@ export async function poisonWorkers(scene: Scene): Promise<Counts> {
   return { ...(await checkImports(scene, ids)), 'workers killed by one job': fleet.deaths };
 }
 
-/** Two transactions occupy a pool for longer than a TTL. SQLite has no pool, and its transactions cannot wait. */
+/**
+ * Runs jobs on pools of two connections, while two slow transactions occupy a pool for longer than
+ * a TTL. On SQLite, which has no pool, transactions are synchronous and can't be slowed down.
+ */
 export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   const [slow, quick] = [scene.listIds(2, 'slow'), scene.listIds(30)];
   const ids = [...slow, ...quick];
@@ -159,7 +172,10 @@ export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   return { ...counts, 'jobs on pools of two': ids.length };
 }
 
-/** The default log warns of each attempt that ends with an error or a crash. */
+/**
+ * Checks the workers' output, because the default logger warns about every attempt that throws or
+ * crashes.
+ */
 function assertNoFailedAttempt({ replicas }: Scene): void {
   for (const { output } of replicas) assert.doesNotMatch(output, /HoldfastWarning/);
 }

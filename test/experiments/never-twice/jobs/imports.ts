@@ -25,7 +25,7 @@ export function endImports(scene: Scene): void {
   writeFileSync(describeImport(scene).until, '');
 }
 
-/** Waits until each import has committed so many further pages. */
+/** Waits until each import has committed `pages` more pages. */
 export async function waitForPages(
   { replicas }: Scene,
   ids: readonly string[],
@@ -37,7 +37,10 @@ export async function waitForPages(
   await until(() => ids.every((id) => count(id) >= pages), 'further pages');
 }
 
-/** Lets the imports end, and shuts their processes down, so that no stale write can come after the count. */
+/**
+ * Lets the imports finish and shuts down their workers, so that no stale write can arrive after we
+ * count the pages.
+ */
 export async function finishImports(scene: Scene, ids: readonly string[]): Promise<string[]> {
   endImports(scene);
   const results: string[] = [];

@@ -4,7 +4,7 @@
  */
 import type { StoreName } from '#support/stores/index.ts';
 
-/** The library's default. No process of these proofs sets it. */
+/** The library's default TTL, which these proofs never override. */
 export const TTL_MS = 10_000;
 
 export interface Settings {
@@ -17,9 +17,12 @@ export interface Settings {
 }
 
 export interface Breakpoint {
-  /** `phase: request`, such as `page 1: commit`. */
+  /** The step to pause at, written as `phase: request`. An example is `page 1: commit`. */
   readonly step: string;
-  /** The clocks of the process stop with it, so only the database can tell it that it was replaced. */
+  /**
+   * If true, the process's clocks don't advance during the pause, so it can only learn from the
+   * database that it was replaced.
+   */
   readonly stopsClocks?: boolean;
 }
 

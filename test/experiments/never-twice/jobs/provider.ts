@@ -9,12 +9,15 @@ import type { Context } from '../../../../scripts/experiment.ts';
 
 interface Account {
   calls: number;
-  /** One for each charge. */
+  /** One receipt for each time the customer was charged. */
   readonly receipts: string[];
   isDeclined?: boolean;
-  /** The next calls break off, before or after their charge. */
+  /**
+   * Which message to drop for each upcoming call. A lost request doesn't charge the customer, but a
+   * lost response does.
+   */
   losses: ('request' | 'response')[];
-  /** Awaited between a charge and its response. */
+  /** If set, the provider waits for this after charging the customer and before responding. */
   delay?: () => Promise<unknown>;
 }
 
@@ -24,7 +27,8 @@ export class Provider {
   readonly #receiptsByKey = new Map<unknown, string>();
 
   async listen(context: Context): Promise<void> {
-    // A process that is paused between connecting and sending must still get its call through.
+    // Disable timeouts, so that a process that's paused between connecting and sending still gets
+    // its call through.
     const options = { headersTimeout: 0, requestTimeout: 0 };
     this.url = await listen(
       context,

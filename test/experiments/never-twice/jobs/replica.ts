@@ -11,13 +11,13 @@ import { unlessStuck, until } from './waiting.ts';
 import type { Calls } from './worker.ts';
 
 export class Replica {
-  /** The way to the database, if the process was started with one. */
+  /** The proxy between this process and the database, if it was started with one. */
   readonly proxy: TcpProxy | undefined;
-  /** The times of the commits that this process has had confirmed, by the id of their import or response. */
+  /** When this process reported each of its commits, by the ID of the job or effect. */
   readonly commits = new Map<string, number[]>();
-  /** Resolves to the signal or the exit code. */
+  /** Resolves when the process exits, with its signal or exit code. */
   readonly exited: Promise<string | number>;
-  /** The library's warnings, and the error that has ended the process. */
+  /** The process's stderr, which has the library's warnings and any uncaught error. */
   output = '';
   readonly #child: ChildProcess;
   readonly #ready = Promise.withResolvers<void>();
@@ -31,7 +31,8 @@ export class Replica {
       [JSON.stringify(settings)],
       {
         execArgv: [],
-        // No variable may name a backend. Extra certificates would also slow each start.
+        // Use an empty environment, so that no variable can select a lock backend. It also keeps
+        // `NODE_EXTRA_CA_CERTS` from slowing down startup.
         env: {},
         stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
       },
@@ -55,7 +56,10 @@ export class Replica {
     assert(this.isAlive, 'a process has not started');
   }
 
-  /** `isInTransaction` is known only on SQLite, where a process has one transaction at a time. */
+  /**
+   * Waits until the process has paused itself. `isInTransaction` is only reliable on SQLite, where
+   * a process has one transaction at a time.
+   */
   async waitForBreakpoint(): Promise<{ atMs: number; isInTransaction: boolean }> {
     const stop = await unlessStuck(this.#stopped.promise, 'the breakpoint');
     this.#stopped = Promise.withResolvers();
@@ -63,7 +67,10 @@ export class Replica {
     return stop;
   }
 
-  /** Never rejects: the end of the process is an outcome too. */
+  /**
+   * Calls a function in the worker. It never rejects: if the call throws or the process exits, the
+   * outcome has an error.
+   */
   try<C extends keyof Calls>(call: C, ...args: Parameters<Calls[C]>): Promise<Outcome> {
     const { promise, resolve } = Promise.withResolvers<Outcome>();
     const request: Request = { number: this.#callers.push(resolve) - 1, call, args };

@@ -24,18 +24,24 @@ export interface Place {
   readonly database: Database;
   readonly provider: Provider;
   readonly namespace: string | undefined;
-  /** The guard of an operator, which works on no job. */
+  /** The Holdfast instance that the proof uses as an operator. It doesn't run any jobs. */
   readonly holdfast: Guard;
 }
 
-/** Many starts at once would stall the running processes, which would be a fault that is not planned. */
+/**
+ * Limits how many processes start at once. Too many would stall the running ones, which would add
+ * an unplanned fault.
+ */
 const starts = new ConcurrencyLimit(2);
-/** A fleet replaces its workers one after the other, so it must not queue behind all other cases each time. */
+/**
+ * A separate limit for a case's later processes. A fleet replaces its workers one at a time, and
+ * shouldn't have to queue behind every other case for each one.
+ */
 const replacements = new ConcurrencyLimit(2);
 let scenes = 0;
 
 export class Scene {
-  /** The name of this case's jobs, and the beginning of its ids. */
+  /** The job type that this case uses, and the prefix of its IDs. */
   readonly name: string = `case${scenes++}`;
   readonly place: Place;
   readonly replicas: Replica[] = [];
@@ -45,7 +51,10 @@ export class Scene {
     this.place = place;
   }
 
-  /** Without a server, no response can get lost, and nothing ends the transaction of a paused process. */
+  /**
+   * False for SQLite, where responses can't get lost and nothing can abort a paused process's
+   * transaction.
+   */
   get hasServer(): boolean {
     return this.place.store !== 'sqlite';
   }
@@ -60,7 +69,7 @@ export class Scene {
       assert(!this.#isClosed, 'the case has ended');
       const proxy = hasProxy ? await startProxy(Number(new URL(database.address).port)) : undefined;
       const address = proxy ? database.address.replace(/:\d+/, `:${proxy.port}`) : database.address;
-      // The notes in MySQL would otherwise get a larger pool than the driver's default.
+      // Use the MySQL driver's default pool size, because our test helper would pick a larger one.
       const poolSize = store === 'mysql' ? 10 : undefined;
       const replica = new Replica(
         { store, address, namespace, provider: provider.url, poolSize, ...options },
@@ -83,7 +92,9 @@ export class Scene {
     return (id) => rows.get(id) ?? [];
   }
 
-  /** Fails as soon as the job has ended in another state. */
+  /**
+   * Waits for a job to reach one of `states`. Throws right away if it completes or fails instead.
+   */
   waitForJob(id: string, ...states: JobState[]): Promise<JobDetails> {
     return until(
       async () => {
@@ -99,7 +110,7 @@ export class Scene {
     );
   }
 
-  /** Fails if an uncaught error has ended a process. */
+  /** Kills the case's processes, and throws if one of them had already crashed by itself. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(this.replicas.flatMap((one) => [one.kill(), one.proxy?.close()]));

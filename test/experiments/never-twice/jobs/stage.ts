@@ -14,18 +14,23 @@ import { Provider } from './provider.ts';
 import type { Replica } from './replica.ts';
 import { type Place, Scene } from './scene.ts';
 
-/** A case throws if it does not hold. It returns counts, which are added up; those of a control begin with `control: `. */
+/**
+ * Statistics that a successful case returns, which are summed across cases. A control's names start
+ * with `control: `.
+ */
 export type Counts = Readonly<Record<string, number>>;
 type Case = (scene: Scene) => Promise<Counts>;
 
 export interface CaseOptions {
-  /** The case stops or restores its server, so it runs alone on a second one. */
+  /**
+   * True if the case stops or restores its server. Such cases run one at a time on a second server.
+   */
   readonly isAlone?: boolean;
   readonly namespace?: string;
 }
 
 const TAKEOVER_MS_MAX = TTL_MS + 2_000;
-/** More would exceed MySQL's default limit of connections. */
+/** Running more cases at once would exceed MySQL's default connection limit. */
 const CASES_AT_ONCE = 12;
 const CONTROL = 'control: ';
 
@@ -46,12 +51,15 @@ export class Stage {
     this.#provider = provider;
   }
 
-  /** Installing a server and bundling the worker block this process, so they must not happen beside running cases. */
+  /**
+   * Starts the servers and a first worker before any case runs, because installing a server and
+   * bundling the worker block the event loop.
+   */
   async prepare(): Promise<void> {
     for (const isAlone of [false, true]) await this.inScene((scene) => scene.start(), { isAlone });
   }
 
-  /** Skips the case unless its title matches `--case`. */
+  /** Runs a case and records its result, unless its title doesn't match `--case`. */
   async prove(title: string, run: Case, options: CaseOptions = {}): Promise<void> {
     if (!new RegExp(String(this.context.options.case ?? '')).test(title)) return;
     try {
@@ -84,7 +92,10 @@ export class Stage {
     });
   }
 
-  /** A process that no fault strikes. The cases on a server share it, so a paused process must not hold up its other work. */
+  /**
+   * Returns a healthy worker that can take over. All cases on a server share it, which also checks
+   * that one paused process doesn't hold up its other jobs.
+   */
   findSuccessor(scene: Scene): Promise<Replica> {
     if (!scene.hasServer) return scene.start();
     this.#successor ??= new Scene(scene.place).start();
@@ -120,13 +131,18 @@ export class Stage {
     };
   }
 
-  /** A stuck job logs nothing, so its row is the only clue. */
+  /**
+   * Logs the case's jobs after a failure. A stuck job logs nothing, so its row is the only clue.
+   */
   async #logJobs({ place, name }: Scene): Promise<void> {
     const { items } = await place.holdfast.jobs.list({ name, waitTimeout: '5s' });
     this.context.log(`the jobs at ${Date.now()}: ${JSON.stringify(items)}`);
   }
 
-  /** On SQLite, a paused transaction blocks the whole file, so each case gets its own. */
+  /**
+   * Opens a case's database. On SQLite, each case gets its own file, because a paused transaction
+   * blocks the whole file.
+   */
   async #openPlace({ isAlone = false, namespace }: CaseOptions): Promise<Place> {
     const { context, store } = this;
     if (store === 'sqlite' || !this.#servers.has(isAlone))
@@ -142,7 +158,7 @@ export class Stage {
   }
 }
 
-/** Runs a proof on the database of `--database` or `only`, and otherwise on all at once. */
+/** Runs a proof on all databases concurrently, unless `--database` or `only` selects one. */
 export async function proveOnDatabases(
   context: Context,
   prove: (stage: Stage) => Promise<unknown>,
@@ -151,7 +167,8 @@ export async function proveOnDatabases(
   const all = Object.keys(STORES) as StoreName[];
   const names = all.filter((name) => (context.options.database ?? only ?? name) === name);
   if (names.length === 0) throw new Error(`--database is one of ${all.join(', ')}`);
-  // The servers stand for other machines. Among many busy processes, MongoDB takes a second for each request.
+  // The database servers inherit this priority, so that they act as if they had their own machines.
+  // Otherwise, the busy workers slow MongoDB down to a second per request.
   trySetPriority(process.pid, -15);
   const provider = new Provider();
   await provider.listen(context);

@@ -8,19 +8,25 @@ import os from 'node:os';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Breakpoint, tell } from './messages.ts';
 
-/** Keep-alives and readings of the clock depend on timing, so they are not in every run. */
+/**
+ * Keep-alives and clock queries don't count as steps, because they depend on timing and don't
+ * happen in every run.
+ */
 const OCCASIONAL = /^(--|do 0|hello|select .*(utc_timestamp|strftime))/;
 const COMMIT = /\bcommit(Transaction)?\b/;
 const WRITE = /\b(insert|update|delete)\b/;
 const TAKE = /\bupdate (\S*jobs|\(select)/;
-/** SQLite's schema has triggers, whose text would be mistaken for updates. */
+/**
+ * Schema setup doesn't count as a step. The text of SQLite's triggers would be mistaken for
+ * updates.
+ */
 const SETUP = /^\s*create /;
 const IDLE_MS = 3_000;
 const SILENCE_MS = 100;
 
 export class Steps {
   readonly reached: string[] = [];
-  /** The polls and renewals of the worker run outside this context. */
+  /** Tracks each job's phase. The worker's polls and renewals run outside this context. */
   readonly #context = new AsyncLocalStorage<{ phase: string | undefined }>();
   readonly #counts = new Map<string, number>();
   readonly #breakpoint: Breakpoint | undefined;
@@ -37,7 +43,7 @@ export class Steps {
     this.#breakpoint = breakpoint;
   }
 
-  /** Runs a phase. Its start and its end are steps too. */
+  /** Runs the callback as a named phase, whose start and end count as steps too. */
   run<T>(phase: string, work: () => Promise<T>): Promise<T> {
     this.#firstTake = 'over';
     const context: { phase: string | undefined } = { phase };
@@ -53,7 +59,7 @@ export class Steps {
     });
   }
 
-  /** Goes on to another phase, within `run`. */
+  /** Switches to another phase. It only has an effect inside `run`. */
   begin(phase: string): void {
     const context = this.#context.getStore();
     if (context?.phase === undefined) return;
@@ -70,17 +76,22 @@ export class Steps {
     this.#reach(phase, 'start');
   }
 
-  /** From now on, each update of the jobs table moves the whole process to the next of these phases. */
+  /**
+   * From now on, each update of the jobs table moves the whole process to the next of these phases.
+   */
   expectUpdates(phases: readonly string[]): void {
     this.#phasesAhead = [...phases];
   }
 
-  /** Stops the process when any of its jobs reaches this step. An idle process stops after a while anyway. */
+  /** Pauses the process when any of its jobs reaches this step, or after `IDLE_MS` if none does. */
   stopAtNext(name: string): void {
     this.#next = { name, timer: setTimeout(() => this.#stop(), IDLE_MS) };
   }
 
-  /** Stops the process before its next request that matches, even if the library sends it in the background. */
+  /**
+   * Pauses the process before the next matching request, even if the library sends it in the
+   * background.
+   */
   stopAtRequest(pattern: RegExp): void {
     this.#nextRequest = pattern;
   }
@@ -91,7 +102,8 @@ export class Steps {
 
   onRequest(request: string): void {
     if (SETUP.test(request)) return;
-    // On PostgreSQL, a routine runs the update that takes jobs.
+    // On PostgreSQL, the update that claims jobs runs inside a stored routine called with "take
+    // jobs".
     const text = request.replace('take jobs', 'update jobs');
     this.#requests++;
     if (this.#nextRequest?.test(text)) this.#stop();
@@ -130,7 +142,10 @@ export class Steps {
   }
 }
 
-/** A group commit runs outside its callers' async contexts, so only its content tells which phase of an effect it belongs to. */
+/**
+ * Infers an effect's phase from the text of a group commit, which runs outside its callers' async
+ * contexts.
+ */
 function findGroupPhase(text: string): string | undefined {
   if (!/"action":"\w+ effects"/.test(text)) return undefined;
   return text.includes('"state":"called"') ? 'intent' : 'response';

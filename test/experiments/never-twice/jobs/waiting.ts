@@ -12,7 +12,7 @@ export function unlessStuck<T>(work: Promise<T>, what: string): Promise<T> {
   return within(work, what, STUCK_MS);
 }
 
-/** Returns the first value of `find` that is truthy. */
+/** Polls `find` until it returns a truthy value, and returns that value. */
 export async function until<T>(
   find: () => T | false | undefined | Promise<T | false | undefined>,
   what: string,

@@ -24,7 +24,8 @@ const calls = { ...createCalls(app), ...createOrderingCalls(app) };
 export type Calls = typeof calls;
 
 if (settings.breakpoint) {
-  // The first call of a process starts a sweep, whose requests must not pass for steps.
+  // A process's first call starts a background cleanup. Get it out of the way, so that its requests
+  // aren't counted as steps.
   await holdfast.withIdempotencyKey(randomUUID(), () => {});
   await steps.waitForSilence();
 }

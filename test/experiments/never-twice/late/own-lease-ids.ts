@@ -1,5 +1,6 @@
 /**
- * Picks lease IDs in the client, so a duplicate request refers to the same lease as the original.
+ * A planted bug: the client picks its own etcd lease IDs, so a duplicate request refers to the same
+ * lease as the original.
  */
 import type { CallOptions } from '../../../../packages/etcd/src/kv/contract.ts';
 import type { Lease, LeaseRequest } from '../../../../packages/etcd/src/kv/lease.ts';

@@ -1,7 +1,7 @@
 /**
- * Runs three clients that use every primitive concurrently on a connection that delivers every request
- * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
- * store.
+ * Runs three clients that use every primitive concurrently, on a connection that delivers every
+ * request twice. After all duplicates have arrived, nothing that was released or abandoned may
+ * remain in the store.
  */
 import { randomUUID } from 'node:crypto';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
@@ -25,11 +25,16 @@ const CLIENTS = 3;
 const CALLS = 10;
 const PERMITS = 2;
 const SEATS = 20;
-/** The other sessions outlive the run, so that nothing is cleaned up by an expiry. */
+/**
+ * Longer than a run, so that an expiring session can't clean up the leftovers we're looking for.
+ */
 const TTL_MS = 3_600_000;
-/** The most simulated time that passes in one real millisecond beside a server. */
+/** With a real server, simulated time advances at most this much per real millisecond. */
 const SERVER_STEP_MS = 1_000;
-/** A summary lives for six seconds. One that is still there after this time is a violation. */
+/**
+ * How long to wait for the clients' summary records to expire. They have a TTL of six seconds, so
+ * one that's still there after this long is a violation.
+ */
 const EXPIRY_MS_MAX = 15_000;
 
 /** Keys that may remain in the store. */
@@ -63,8 +68,8 @@ export async function runLate(
   const run = new Run(seed, clock, random.fork());
   await new LockClient(backend, options).stock('seats').add(SEATS);
   /**
-   * Advances the clock until `done`. The backend answers pending requests before the next timer
-   * fires.
+   * Advances the clock until `done` returns true. It lets the backend respond to pending requests
+   * before each timer fires.
    */
   const advance = async (done: () => boolean, untilMs: number): Promise<void> => {
     for (;;) {
@@ -95,7 +100,10 @@ export async function runLate(
   };
 }
 
-/** A server ends the summaries of clients by its own clock, which the simulated time has outrun. */
+/**
+ * Waits for the clients' summary records to expire. A real server expires them by its own clock,
+ * which is far behind our simulated one.
+ */
 async function letSummariesExpire(backend: Backend, namespace: string): Promise<void> {
   const query = { prefix: `${namespace}.holdfast/summary/`, limit: 1 };
   const untilMs = performance.now() + EXPIRY_MS_MAX;
@@ -109,19 +117,22 @@ class Run {
   readonly #clock: ManualClock;
   readonly #random: Random;
   /**
-   * Every fourth run is a quick succession of leaders, because two leaders at once occur only then.
+   * In every fourth run, the clients only campaign, in quick succession. That's the only workload
+   * that can produce two leaders at once.
    */
   readonly #isElection: boolean;
   readonly #holders = new Map<string, Set<Held>>();
-  /** The current owner of the name, by its confirmed claim. */
+  /** The client whose claim on the unique name was confirmed, and who hasn't released it yet. */
   #owner: string | undefined;
   #counted = 0;
   #possiblyCounted = 0;
   readonly #refusedValues = new Set<string>();
-  /** Claimants whose call failed with an unknown outcome. */
+  /** Clients that may own the unique name, because their claim failed with an unknown outcome. */
   readonly #possibleOwners = new Set<string>();
   #seatsSold = 0;
-  /** The clients that have closed, possibly before they could return the units of a failed call. */
+  /**
+   * Clients that have closed. They may not have had time to return the seats from a failed call.
+   */
   readonly #closed = new Set<string>();
   calls = 0;
   refused = 0;
@@ -133,7 +144,7 @@ class Run {
     this.#isElection = seed % 4 === 0;
   }
 
-  /** The time between two calls, and for which a grant is held. */
+  /** Picks how long to wait between two calls, or how long to hold a lock. */
   #pauseMs(random: Random): number {
     return random.next() * (this.#isElection ? 60 : 2_500);
   }
@@ -144,7 +155,7 @@ class Run {
 
   async work(client: LockClient): Promise<void> {
     const random = this.#random.fork();
-    // A short session ends before the copies of its first requests arrive.
+    // Some clients make just one call, so their session is over before the first duplicates arrive.
     const calls = random.chance(0.3) ? 1 : CALLS;
     for (let i = 0; i < calls; i++) {
       await sleep(this.#clock, this.#pauseMs(random));
@@ -156,7 +167,7 @@ class Run {
         if (!HoldfastError.is(error) || error.code === 'internal') this.violate(String(error));
       }
     }
-    // Copies of the requests of this session arrive after its end.
+    // Close some of the clients, so that duplicate requests arrive after their session has ended.
     if (random.chance(0.5)) {
       this.#closed.add(client.identity.holder);
       await client.close();
@@ -171,14 +182,14 @@ class Run {
       this.#hold(name, max, asking, random);
     const calls: (() => Promise<unknown>)[] = [
       () => hold('lock', 1, client.acquire('lock', limits)),
-      // Claims of one turn share a batch.
+      // Two lock requests made in the same event loop turn are sent in one batch.
       () =>
         Promise.all([
           client.withLock(id, () => {}),
           hold('lock', 1, client.acquire('lock', limits)),
         ]),
       () => hold('lock', 1, client.tryAcquire('lock')),
-      // A release in the background shares its batch with the next claim.
+      // A background release is sent in the same batch as the next lock request.
       async () => {
         for (let turn = 0; turn < 2; turn++)
           await client.withLock(
@@ -294,7 +305,9 @@ class Run {
     }
   }
 
-  /** Checks that no lock request remains in the store, because every one was released or given up. */
+  /**
+   * Checks that no lock request remains in the store, because every one was released or abandoned.
+   */
   async checkStore(backend: Backend, prefix: string): Promise<void> {
     const query = { prefix, limit: 1_000 };
     for (const { name, holders, waiters } of (await backend.queues(query)).items) {

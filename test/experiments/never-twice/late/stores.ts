@@ -25,23 +25,31 @@ import { OwnLeaseIds } from './own-lease-ids.ts';
 export const LATE_MS_MAX = 60_000;
 const DELAY_MS_MAX = 20;
 const GIVE_UP_MS = 1_000;
-/** The share of requests that arrive only late, and of answers that are lost. */
+/**
+ * The probability of losing a request so that only its duplicate arrives, and also of losing a
+ * response.
+ */
 const LOSS_RATE = 0.1;
 const WRITES = ['open', 'apply', 'end', 'txn', 'grantLease', 'revokeLease'];
 
 export interface Store {
-  /** Its events come in real time, so the simulated time must not run away from it. */
+  /**
+   * True for a real server, whose events arrive in real time. Simulated time then has to slow down.
+   */
   readonly isRealTime: boolean;
-  /** The same store with a bug, by its description. */
+  /** Versions of this store that each have a planted bug, keyed by the bug's description. */
   readonly controls: Readonly<Record<string, Store['open']>>;
-  /** `backend` has no faults. `connect` makes the backend of a client. */
+  /**
+   * Returns a reliable `backend` for checking results, and `connect`, which creates a faulty
+   * connection for a client.
+   */
   open(traffic: Traffic): Promise<{ readonly backend: Backend; connect(): Backend }>;
 }
 
-/** The messages of one run. */
+/** Delays, drops, and duplicates the messages in one run. */
 export class Traffic {
   readonly time: { readonly clock: ManualClock; readonly random: Random };
-  /** Requests that the store has received and not answered yet. */
+  /** How many requests the store has received but not responded to yet. */
   pending = 0;
   lateCopies = 0;
 
@@ -78,7 +86,7 @@ export function backendStore(url: string): Store {
     (plant: (backend: Backend) => Backend): Store['open'] =>
     async (traffic) => {
       const { time, rule } = traffic;
-      // Redis refuses stocks and counters by default.
+      // Redis doesn't allow stocks and counters unless you accept that it may lose data.
       const options = url.startsWith('redis') ? { acceptLoss: true } : {};
       const backend = await openBackend(url, isRealTime ? options : time);
       return {
@@ -113,7 +121,8 @@ export function kvStore(url: string): Store {
     };
   const controls = {
     'a late transaction is applied': opening(ignoreSequence),
-    // A late copy recreates a lease that has ended, and late copies of writes are applied.
+    // With this bug, a late duplicate recreates a revoked lease, so late duplicates of writes
+    // succeed too.
     'the client chooses the ids of its leases': opening((kv) => new OwnLeaseIds(kv)),
   };
   return { isRealTime, open: opening((kv) => kv), controls };

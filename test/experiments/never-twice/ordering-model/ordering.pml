@@ -32,7 +32,8 @@
  *   single flag, though, and a clear may not happen at all, which is how locked rows look.
  * - How tickets are drawn, cancel by key (a series of cancels by ID), and different payloads.
  * - The `suspect` state, which acts like `waiting` here, and giving back a job that never started.
- * - A dispatcher whose clock is far behind. It can let a later job overtake one that just became due.
+ * - A dispatcher whose clock is far behind. It can let a later job overtake one that just became
+ *   due.
  */
 
 /* How many crashes, takeovers, errors, snoozes, doubts, cancels, and retries a run may have. */
@@ -45,7 +46,7 @@
 #define DELAYS 0
 #endif
 
-/* Whether the holder absorbs the jobs behind it. */
+/* Whether the job that holds the key absorbs the jobs queued behind it. */
 #ifndef COALESCING
 #define COALESCING 0
 #endif
@@ -86,8 +87,8 @@
 
 /*
  * A job's state. UNCOMMITTED is an insert in an open transaction, which nobody else can see.
- * IN_DOUBT means in doubt. STOPPED is failed or cancelled, so it can be retried. FINISHED is done or
- * skipped, and also stands for a row that doesn't exist.
+ * STOPPED is failed or cancelled, so it can be retried. FINISHED is completed or skipped, and also
+ * stands for a row that doesn't exist.
  */
 #define FINISHED 0
 #define UNCOMMITTED 1
@@ -98,11 +99,14 @@
 #define IN_DOUBT 6
 #define STOPPED 7
 
-/* A job's flag (`check_at` and `check_id`). A claimed flag has its dispatcher's number instead. */
+/*
+ * A job's flag (`check_at` and `check_id`) asks a dispatcher to look at the job's key. Once a
+ * dispatcher claims the flag, its value is that dispatcher's number.
+ */
 #define NO_FLAG 0
 #define UNCLAIMED 3
 
-/* How far a delay has run. While it's ALMOST_DUE, only a clock that runs ahead says it's due. */
+/* The progress of a job's delay. ALMOST_DUE means that it's only due on a clock that runs fast. */
 #define NOT_DUE 0
 #define ALMOST_DUE 1
 #define DUE 2
@@ -177,7 +181,10 @@ hidden byte i, k, found;
 /* An `if` without an `else` branch. */
 #define when(condition, action) if :: (condition) -> action :: else fi
 
-/* Prints a situation when the search first meets it. A model that does nothing would be safe too. */
+/*
+ * Prints a situation the first time the search reaches it. The proof requires each one, because a
+ * model that does nothing would be safe too.
+ */
 #define cover(condition, name) \
   when(condition, c_code { { static int seen; if (!seen) puts("reached: " name); seen = 1; } })
 
@@ -256,9 +263,10 @@ inline skipJobs(ids) {
 #define step dispatcherStep[me]
 
 /*
- * Releasing is a select followed by an update. The update may arrive so late that the job has run
- * and been snoozed by then, so it compares `has_key`. The real update also compares `due_at`, but
- * the model doesn't rely on that, because a snooze takes `due_at` from its worker's clock.
+ * Releasing a due job is a select followed by an update. The update may arrive so late that the job
+ * has run and been snoozed by then, so it compares `has_key`. The real update also compares
+ * `due_at`, but the model doesn't rely on that, because a snooze takes `due_at` from its worker's
+ * clock.
  */
 inline selectDueJob() {
   pick(job, jobsWhere(isDueOnSomeClock));
@@ -279,8 +287,8 @@ inline releaseJob() {
 }
 
 /*
- * Step 1. A claim may miss flags because of locked rows or its batch limit. It may also take over
- * the flags of a dispatcher that has been frozen for half a TTL.
+ * Step 1: claim flags. A claim may miss flags because of locked rows or its batch limit. It may
+ * also take over the flags of a dispatcher that has been frozen for half a TTL.
  */
 inline claimFlags() {
   if
@@ -304,7 +312,7 @@ inline claimFlags() {
   }
 }
 
-/* Step 2, if the same snapshot shows that the key is free. */
+/* Step 2: find the first queued job, if the same snapshot shows that nobody holds the key. */
 inline readFirstQueuedJob() {
   found = jobsWhere(isQueued);
 #if BUG == GRANT_CLAIMED_ROW
@@ -329,7 +337,10 @@ inline yieldToDueJobs() {
   step = (job == NO_JOB -> CLEAR : GRANT)
 }
 
-/* Step 3. Giving up after several failed grants leaves the flags claimed, just like a crash. */
+/*
+ * Step 3: give the key to that job. We don't model giving up after several failed attempts, because
+ * that leaves the flags claimed, just like a crash.
+ */
 inline grantKey() {
   if
   :: !isQueued(job) ->
@@ -347,12 +358,12 @@ inline grantKey() {
   job = NO_JOB
 }
 
-/* Step 4. */
+/* Step 4: clear the flags that this dispatcher claimed. */
 inline clearFlag(j) {
   when(isClaimedByMe(j) || contains(claimed, j), jobs[j].flag = NO_FLAG)
 }
 
-/* After a crash, the dispatcher's flags become due again. */
+/* After a dispatcher crashes, other dispatchers can claim its flags again. */
 inline abandonFlag(j) {
   when(isClaimedByMe(j), flagJob(j))
 }
@@ -412,7 +423,10 @@ end:
       finishRound()
     }
   :: d_step { (step == GRANT || step == CLEAR) && faultsLeft > 0 ->
-      /* A crash. One during the reads has the same effect, because reads change nothing. */
+      /*
+       * The dispatcher crashes. An earlier crash would have the same effect, because reads change
+       * nothing.
+       */
       faultsLeft--;
       forEachJob(abandonFlag);
       finishRound()
@@ -485,7 +499,7 @@ inline commitAttempt() {
   fi
 }
 
-/* The two workers are interchangeable too. */
+/* The two workers are interchangeable, so the second only starts while the first is busy. */
 #define canTake (step == IDLE && (me == 1 || workerStep[1] != IDLE))
 
 proctype worker(byte me) {
@@ -499,7 +513,10 @@ end:
       d_step { takeJob() }
     }
   :: d_step { step == READ_ABSORBABLE ->
-      /* One snapshot of the queued and delayed jobs, up to the first one that has already run. */
+      /*
+       * Read the queued and delayed jobs in one snapshot, stopping at the first that has already
+       * run.
+       */
       absorbed = jobsWhere(isAbsorbable) & earlierThan(firstOf(jobsWhere(isBackInLine)));
       step = (absorbed -> CONFIRM_ATTEMPT : START_HANDLER)
     }
@@ -545,7 +562,10 @@ inline commitOrRollBack(j) {
   when(TRACKS_CHANGES && isUnfinished(j), unseenJobs = unseenJobs | setOf(j))
 }
 
-/* Retrying doesn't touch `has_key`, so a job whose flag wasn't claimed yet is queued with the key. */
+/*
+ * Retrying a job doesn't change `has_key`, so if no dispatcher has claimed the job's flag yet, it's
+ * queued while still holding the key.
+ */
 inline retryJob(j) {
   cover(isStopped(j) && isHolder(j), "a job is retried before it loses its key");
   if

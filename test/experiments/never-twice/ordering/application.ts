@@ -1,4 +1,7 @@
-/** The code that a user would write: a handler that increments one counter per ordering key, and producers that enqueue its jobs. */
+/**
+ * The code that a user would write: a handler that increments one counter per ordering key, and
+ * producers that enqueue its jobs.
+ */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/jobs/calls.ts';
@@ -8,9 +11,12 @@ import { type Application, callProvider } from '../jobs/application.ts';
 import { tell } from '../jobs/messages.ts';
 
 export interface Payload {
-  /** What the handler does between reading the counter and writing it. It only throws, fails, or snoozes in its first attempt. */
+  /**
+   * What the handler does between reading the counter and writing it. It only throws, fails, or
+   * snoozes in its first attempt.
+   */
   readonly plan?: 'throw' | 'fail' | 'snooze' | 'pay' | 'stop the dispatcher';
-  /** Only there to make payloads differ, so that they can't be coalesced. */
+  /** Makes this payload differ from the others, so that its job can't be coalesced with them. */
   readonly variant?: number;
 }
 
@@ -26,7 +32,10 @@ export interface NewJob {
   };
 }
 
-/** The data that a producer changes in the transaction that enqueues its jobs. Each producer counts up its own version. */
+/**
+ * The data that a producer changes in the transaction that enqueues its jobs. Each producer
+ * increments its own version number.
+ */
 export interface Change {
   readonly producer: (typeof PRODUCERS)[number];
   readonly version: number;
@@ -34,7 +43,7 @@ export interface Change {
 
 /** The row that a handler inserts in each of its transactions. */
 export interface Entry {
-  /** Counts the transactions of one key, in the order they committed. */
+  /** This transaction's position in the commit order for its ordering key. */
   readonly sequence: number;
   readonly id: string;
   readonly attempt: number;
@@ -48,12 +57,20 @@ export interface Entry {
 const PRODUCERS = ['first', 'second', 'slow'] as const;
 const WORK_MS = 250;
 const SNOOZE_MS = 1_500;
-/** The dispatcher reads its keys with a union, after it has claimed their flags. */
+/**
+ * Matches the query that a dispatcher sends after claiming ordering keys, to find their next jobs.
+ */
 const DISPATCHER_READ = /position.*union all|^aggregate .*jobs/s;
-/** The databases run on this machine, so this is their clock too. An unnoticed freeze replaces `Date.now`, but not this copy. */
+/**
+ * The real clock, which the databases share because they run on this machine. We keep a reference
+ * because some faults replace `Date.now` with a clock that lags.
+ */
 const readDatabaseClock = Date.now;
 
-/** The prefix of a key's rows. Keys belong to a job type, so two types can use the same one. */
+/**
+ * Returns the prefix for an ordering key's rows. It includes the job type, because two types can
+ * use the same key independently.
+ */
 export function toResource(name: string, orderingKey: string): string {
   return `${name}/${orderingKey}`;
 }
@@ -67,7 +84,9 @@ export function createOrderingCalls(app: Application) {
       app.holdfast.defineJob(name, handler, { coalesce, initialCheckpoint: 0 });
     },
     enqueue: (jobs: readonly NewJob[]) => enqueue(app, jobs),
-    /** Resolves when the jobs are inserted, and leaves the transaction open until `endTransaction`. */
+    /**
+     * Resolves when the jobs are inserted, and leaves the transaction open until `endTransaction`.
+     */
     async enqueueInTransaction(jobs: readonly NewJob[], change: Change): Promise<void> {
       endTransaction = await enqueueInTransaction(app, jobs, change);
     },
@@ -75,7 +94,10 @@ export function createOrderingCalls(app: Application) {
   };
 }
 
-/** The read and the write are separate transactions, so no isolation level can stand in for the ordering key or the fence. */
+/**
+ * Increments the key's counter. It reads and writes in separate transactions, so that only the
+ * ordering key and fencing can prevent a lost update, not the isolation level.
+ */
 async function increment(
   app: Application,
   job: Job<unknown, number>,
@@ -84,7 +106,7 @@ async function increment(
   const { notes, steps } = app;
   const resource = toResource(name, job.orderingKey!);
   const run = { resource, id: job.id, attempt: job.attempt, startedAtMs: readDatabaseClock() };
-  // This is the only place where the control differs.
+  // The control writes in its own transaction instead of the job's. That's its only difference.
   const route = async (work: (tx: unknown) => unknown) => {
     if (isFenced) return work;
     await steps.run('unfenced', () => inOwnTransaction(app, async (tx) => work(tx)));
@@ -137,7 +159,10 @@ function insertEntry(
   });
 }
 
-/** Uses `andThen` instead of `await`, because the callback of a SQLite transaction has to be synchronous. */
+/**
+ * Reads several numbers in a transaction. It uses `andThen` instead of `await`, because a SQLite
+ * transaction's callback has to be synchronous.
+ */
 function readNumbers(
   app: Application,
   tx: unknown,
@@ -174,7 +199,7 @@ async function enqueue(
   }
 }
 
-/** Returns a function that ends the transaction. */
+/** Enqueues jobs in a new transaction, and returns a function that commits it or rolls it back. */
 async function enqueueInTransaction(
   app: Application,
   jobs: readonly NewJob[],
@@ -201,7 +226,10 @@ async function enqueueInTransaction(
   };
 }
 
-/** Starts with a write, because a SQLite transaction that reads first fails instead of waiting for the write lock. */
+/**
+ * Runs a plain transaction. It starts with a dummy write, because a SQLite transaction that reads
+ * first fails instead of waiting for the write lock.
+ */
 function inOwnTransaction({ notes }: Application, work: (tx: unknown) => Promise<unknown>) {
   return notes.transaction(async (tx) => {
     await notes.write(tx, `transaction#${randomUUID()}`, '');

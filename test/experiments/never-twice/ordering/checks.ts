@@ -1,4 +1,7 @@
-/** Checks the promises of delays and ordering keys against the rows that the handlers wrote. Each check throws or returns its figures. */
+/**
+ * Checks the guarantees about delays and ordering keys against the rows that the handlers wrote.
+ * Each check either throws or returns its statistics.
+ */
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import { TTL_MS } from '../jobs/messages.ts';
@@ -43,7 +46,10 @@ export function checkPromises(evidence: Evidence): Counts {
   return { ...counts, 'lost updates': countLostUpdates(evidence).lost };
 }
 
-/** A committed job is done exactly once, unless it was cancelled or absorbed. A job that was rolled back doesn't exist. */
+/**
+ * Checks that each committed job completed exactly once, unless it was cancelled or absorbed, and
+ * that jobs whose transaction rolled back don't exist.
+ */
 function checkOutcomes(evidence: Evidence): Counts {
   const { history, reports } = evidence;
   let errors = 0;
@@ -76,7 +82,10 @@ function checkCounters(evidence: Evidence): Counts {
   return { 'counter updates': updates };
 }
 
-/** Another job may only commit once the previous one is done, failed, or cancelled. A replaced attempt never commits again. */
+/**
+ * Checks that a job only commits after the previous job on its key has completed, failed, or been
+ * cancelled, and that a replaced attempt never commits again.
+ */
 function checkExclusion(evidence: Evidence): Counts {
   let commits = 0;
   for (const { entries } of evidence.resources.values()) {
@@ -107,7 +116,10 @@ function hasEnded({ history }: Evidence, last: Entry, next: Entry): boolean {
   );
 }
 
-/** Once a cancel returns, the jobs that existed when it was called commit nothing more until they're retried. */
+/**
+ * Checks that once a cancel returns, the jobs it targeted commit nothing more until they're
+ * retried.
+ */
 function checkCancels(evidence: Evidence): Counts {
   const { history } = evidence;
   for (const cancel of history.cancels)
@@ -125,7 +137,10 @@ function checkCancels(evidence: Evidence): Counts {
   return { cancels: history.cancels.length };
 }
 
-/** An absorbed job counts as running when its absorber does. */
+/**
+ * Checks that each key's jobs ran in order. If a job was coalesced into another, we use the time
+ * that the other job ran.
+ */
 function checkOrder(evidence: Evidence): Counts {
   const { history, reports } = evidence;
   const runs = [...history.jobs.values()]
@@ -139,7 +154,7 @@ function checkOrder(evidence: Evidence): Counts {
     for (const earlier of runs) {
       const { first } = later;
       if (!first || !mustRunFirst(earlier.job, later.job)) continue;
-      // A cancelled job gives up its place until it's retried.
+      // A cancelled job loses its place in line, so it may be overtaken.
       const wasCancelled = (cancel: Cancel) =>
         cancel.calledAtMs <= first.startedAtMs && mayCancel(cancel, earlier.runner);
       const isInOrder = earlier.first !== undefined && earlier.first.sequence <= first.sequence;
@@ -150,7 +165,10 @@ function checkOrder(evidence: Evidence): Counts {
   return counts;
 }
 
-/** A delayed job only has a claim to its place once it's due. */
+/**
+ * Whether `earlier` is guaranteed to run before `later`. If `earlier` is delayed, that's only true
+ * if it was due before `later` was enqueued.
+ */
 function mustRunFirst(earlier: Enqueued, later: Enqueued): boolean {
   if (earlier.resource !== later.resource) return false;
   const { delay, runAt } = earlier.options;
@@ -158,7 +176,9 @@ function mustRunFirst(earlier: Enqueued, later: Enqueued): boolean {
   return Math.max(earlier.returnedAtMs + (delay ?? 0), runAt ?? 0) < later.calledAtMs;
 }
 
-/** An absorbed job has no entries of its own, so it's exempt. */
+/**
+ * Checks that no delayed job started early. Jobs that were coalesced never ran, so they're exempt.
+ */
 function checkDelays(evidence: Evidence): Counts {
   let count = 0;
   for (const job of evidence.history.jobs.values()) {
@@ -172,7 +192,9 @@ function checkDelays(evidence: Evidence): Counts {
   return { 'delayed jobs that were not early': count };
 }
 
-/** An operator's retry cuts a snooze short. */
+/**
+ * Checks that no snoozed job resumed early, unless the operator retried it, which ends the snooze.
+ */
 function checkSnoozes(evidence: Evidence): Counts {
   const { history } = evidence;
   let count = 0;
@@ -185,7 +207,10 @@ function checkSnoozes(evidence: Evidence): Counts {
   return { 'snoozed jobs that were not early': count };
 }
 
-/** The absorber has to start after the absorbed job's commit, so it sees the data that changed in the same transaction. */
+/**
+ * Checks that when one job absorbs another, its handler starts after the absorbed job was
+ * committed, so it sees any data that changed in the same transaction.
+ */
 function checkCoalescing(evidence: Evidence): Counts {
   const { history, reports } = evidence;
   const counts = { 'absorbed jobs': 0, 'absorbed changes that a run saw': 0 };
@@ -219,14 +244,18 @@ function checkDoubt({ history, resources }: Evidence): Counts {
   return { 'jobs that waited behind an in-doubt job': ids.length - 1 };
 }
 
-/** Each crash has to cost a job its attempt, and that job's key has to get another commit within two TTLs. */
+/**
+ * Checks that each crash interrupted a job, and that the job's key had another commit within two
+ * TTLs.
+ */
 function checkTakeovers({ history, reports, resources }: Evidence): Counts {
   const counts = { kills: 0, freezes: 0, 'slowest progress after a crash, ms': 0 };
   for (const { fault, atMs, jobs, blocksDatabase } of history.crashes) {
     ensure(jobs.length > 0, "a fault didn't hit a running job", fault);
     counts[fault.kind === 'SIGKILL' ? 'kills' : 'freezes']++;
     if (blocksDatabase) continue;
-    // The victim may have sent the last commit of another job just before it stopped.
+    // Ignore jobs that weren't taken over, because the victim may have sent their final commit just
+    // before it stopped.
     const interrupted = jobs.filter(({ id, attempts }) => reports.get(id)!.attempts > attempts);
     ensure(interrupted.length > 0, 'no job was taken over', fault, jobs);
     for (const { id } of interrupted) {
@@ -253,7 +282,10 @@ function checkOpenTransactions({ history }: Evidence): Counts {
   };
 }
 
-/** A cancel by key may also catch a job that's enqueued during the call. */
+/**
+ * Whether a cancel could have affected a job. A cancel by key may also catch a job that's enqueued
+ * during the call.
+ */
 function mayCancel(cancel: Cancel, job: Enqueued): boolean {
   if (cancel.id !== undefined) return cancel.id === job.id;
   return cancel.resource === job.resource && job.calledAtMs <= cancel.returnedAtMs;

@@ -1,4 +1,7 @@
-/** Crashes a worker between two jobs of a key, when its dispatcher has claimed the key but hasn't passed it on yet. */
+/**
+ * Crashes a worker between two jobs with the same ordering key, after its dispatcher has claimed
+ * the key but before it has passed the key to the second job.
+ */
 import assert from 'node:assert/strict';
 import { type Fault, strike } from '../jobs/faults.ts';
 import { TTL_MS } from '../jobs/messages.ts';
@@ -12,7 +15,10 @@ const POLL_MS = 1_000;
 const HANDOFF_MS_MAX = TTL_MS / 2 + POLL_MS + 2_000;
 const TRIES_MAX = 5;
 
-/** A worker's poll can look like the dispatcher's read, so the fault is repeated if it hits the wrong request. */
+/**
+ * Injects the fault, and tries again if it hits the wrong request. That can happen because a
+ * worker's poll looks like the dispatcher's query.
+ */
 export async function crashBetweenJobs(scene: Scene, kind: Fault['kind']): Promise<Counts> {
   for (let tries = 0; tries < TRIES_MAX; tries++) {
     const tookMs = await measureHandoff(scene, `${scene.name}-${tries}`, kind);
@@ -24,8 +30,8 @@ export async function crashBetweenJobs(scene: Scene, kind: Fault['kind']): Promi
 }
 
 /**
- * Returns how long it took until the second job was done, unless the fault missed. Nothing else happens on this key, because a
- * new job would wake another dispatcher and hide a stuck key.
+ * Returns how long the second job took to finish, or undefined if the fault missed. Nothing else is
+ * enqueued on this key, because a new job would wake another dispatcher and hide a stuck key.
  */
 async function measureHandoff(
   scene: Scene,
@@ -46,6 +52,6 @@ async function measureHandoff(
     await until(() => successor.commits.has(second.id), 'the second job');
   });
   assert.deepEqual((await scene.readRows())(`${name}/quiet/counter`), ['2']);
-  // If nobody had claimed the key, the successor gets it right away.
+  // A quick handoff means that the fault missed, and the victim hadn't claimed the key yet.
   return isBetweenJobs && tookMs !== undefined && tookMs > TTL_MS / 4 ? tookMs : undefined;
 }

@@ -1,6 +1,7 @@
 /**
- * Records what the producers, the operator, and the faults did, so that it can be compared with what the handlers wrote. Times
- * are taken before a call is sent and after its response arrives, so "committed before called" is never a guess.
+ * Records what the producers, the operator, and the faults did, so that we can compare it with what
+ * the handlers wrote. We note the time before sending each call and after its response arrives, so
+ * we know for sure when one call committed before another began.
  */
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import type { JobReport } from '../../../../packages/holdfast/src/model/jobs.ts';
@@ -22,7 +23,7 @@ export interface Enqueued extends NewJob, Call {
   readonly change: Change | undefined;
 }
 
-/** A cancel without an `id` was by key. */
+/** A call that cancelled one job by `id`, or all jobs with an ordering key if `id` is undefined. */
 export interface Cancel extends Call {
   readonly resource: string;
   readonly id: string | undefined;
@@ -36,9 +37,12 @@ export interface Retry extends Call {
 export interface Crash {
   readonly fault: Fault;
   readonly atMs: number;
-  /** What the database said the victim was running. */
+  /** The jobs that the victim was running, according to the database. */
   readonly jobs: readonly JobReport[];
-  /** A process that's frozen inside a SQLite transaction blocks the whole file, so no deadline applies. */
+  /**
+   * True if the process froze inside a SQLite transaction. That blocks the whole file, so we don't
+   * expect a timely takeover.
+   */
   readonly blocksDatabase: boolean;
 }
 
@@ -53,11 +57,18 @@ export class History {
   readonly retries: Retry[] = [];
   readonly crashes: Crash[] = [];
   readonly holds: Hold[] = [];
-  /** The long transaction is only still open because a key has to catch up. Another crash on that key would look like a block. */
+  /**
+   * True while the long transaction is waiting for a later job to finish on some key. We don't
+   * inject crashes during that time, because the delay would look like the transaction blocking the
+   * key.
+   */
   isCatchingUp = false;
   /** The snoozed jobs as the operator saw them, by ID. */
   readonly snoozes = new Map<string, JobReport>();
-  /** The jobs that must run in exactly this order, although the first one was in doubt until `resolvedAtMs`. */
+  /**
+   * The payment that was in doubt until `resolvedAtMs`, followed by the jobs behind it. They must
+   * run in exactly this order.
+   */
   doubt: { readonly ids: readonly string[]; readonly resolvedAtMs: number } | undefined;
   readonly counts: Record<string, number> = {};
 
@@ -79,7 +90,7 @@ export interface Key {
   readonly orderingKey: string;
 }
 
-/** What the parts of a running workload share. */
+/** The state that the producers, the operator, and the fault injector share. */
 export interface Workload {
   readonly scene: Scene;
   readonly history: History;
@@ -99,7 +110,7 @@ export interface Evidence {
   readonly history: History;
   readonly hasServer: boolean;
   readonly reports: ReadonlyMap<string, JobReport>;
-  /** By resource. The entries are in the order they committed. */
+  /** The counter and entries for each ordering key. The entries are in commit order. */
   readonly resources: ReadonlyMap<string, { readonly counter: number; readonly entries: Entry[] }>;
 }
 
@@ -119,7 +130,10 @@ export async function timeCall(call: () => Promise<unknown>): Promise<Call> {
   return { calledAtMs, returnedAtMs: Date.now() };
 }
 
-/** The resources on which a worker has finished a job that passes `filter`. That's given the job and its `performance.now()`. */
+/**
+ * Returns the resources that have a finished job that passes `filter`. `finishedAtMs` comes from
+ * `performance.now()`.
+ */
 export function findActiveResources(
   { scene, history }: Workload,
   filter: (job: Enqueued, finishedAtMs: number) => boolean,

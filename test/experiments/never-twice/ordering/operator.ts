@@ -1,4 +1,7 @@
-/** An operator who cancels running and waiting jobs, retries failed and cancelled ones, and resolves an effect that's in doubt. */
+/**
+ * An operator who cancels running and waiting jobs, retries failed and cancelled ones, and resolves
+ * an effect that's in doubt.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
@@ -17,7 +20,10 @@ export function isRunningOn(job: JobReport, worker: Replica): boolean {
   return job.state === 'running' && new RegExp(`\\b${worker.pid}\\b`).test(job.holder ?? '');
 }
 
-/** Finished jobs come last in the list, so a short page has all the others. */
+/**
+ * Lists the unfinished jobs, plus some finished ones. Finished jobs sort last, so one short page is
+ * enough.
+ */
 export async function listRecentJobs({ scene, names }: Workload): Promise<JobReport[]> {
   const pages = await Promise.all(
     Object.values(names).map((name) => scene.place.holdfast.jobs.list({ name, limit: 40 })),
@@ -25,7 +31,11 @@ export async function listRecentJobs({ scene, names }: Workload): Promise<JobRep
   return pages.flatMap(({ items }) => items);
 }
 
-/** Only cancels on keys that one of `workers` is running, because a cancel would rescue a key whose worker has crashed. */
+/**
+ * Cancels and retries jobs until the workload stops. It only cancels on keys that one of the
+ * healthy `workers` is running, because a cancel would free a crashed worker's key before the
+ * takeover that we're testing.
+ */
 export async function operate(workload: Workload, workers: readonly Replica[]): Promise<void> {
   const { history, random, keys, backlogs, signal } = workload;
   for (let cancelAtMs = 0; !signal.aborted; await pause(random.integer(500, 1_100))) {
@@ -48,7 +58,10 @@ export async function operate(workload: Workload, workers: readonly Replica[]): 
   }
 }
 
-/** Every job has an ordering key, so a bulk retry has to skip all the failed ones. They're then retried one at a time. */
+/**
+ * Checks that a bulk retry skips the failed jobs, because they all have ordering keys. Then retries
+ * them one at a time.
+ */
 export async function retryFailed(workload: Workload, jobs: readonly JobReport[]): Promise<void> {
   const { scene, history, names } = workload;
   const { holdfast } = scene.place;
@@ -65,7 +78,7 @@ export async function retryFailed(workload: Workload, jobs: readonly JobReport[]
   }
 }
 
-/** Returns false if the job finished first. */
+/** Cancels one job. Returns false if the job had already finished. */
 async function cancelById({ scene, history }: Workload, job: Target): Promise<boolean> {
   try {
     const call = await timeCall(() => scene.place.holdfast.jobs.cancel(job.name, job.id));
@@ -90,8 +103,8 @@ async function cancelByKey(
 }
 
 /**
- * Leaves a payment in doubt and lines up a retried job, a delayed job, and a plain job behind it. Once the payment is resolved, they
- * have to run in the order they were enqueued.
+ * Leaves a payment in doubt and lines up a retried job, a delayed job, and a plain job behind it.
+ * Once the payment is resolved, they have to run in the order they were enqueued.
  */
 export async function resolveDoubt(workload: Workload, producer: Replica): Promise<void> {
   const { scene, history, names } = workload;
@@ -113,7 +126,10 @@ export async function resolveDoubt(workload: Workload, producer: Replica): Promi
   await holdfast.effects.resolve(payment.id, { response: 'paid' }, { version });
 }
 
-/** Keys belong to a job type, so the in-doubt payment mustn't block the same key of another type. */
+/**
+ * Checks that the in-doubt payment doesn't block a job of another type that has the same ordering
+ * key.
+ */
 async function runOnOtherType(workload: Workload, producer: Replica, job: NewJob): Promise<void> {
   await enqueue(workload, producer, [job]);
   await workload.scene.place.holdfast
@@ -121,7 +137,10 @@ async function runOnOtherType(workload: Workload, producer: Replica, job: NewJob
     .enqueueAndWait(job.payload, { id: job.id, waitTimeout: '2m' });
 }
 
-/** Cancels the running job, its whole key, or a job that's waiting behind it. Some of them are retried right away. */
+/**
+ * Cancels the running job, a job that's waiting behind it, or every job with its key. Sometimes it
+ * retries the cancelled job right away.
+ */
 async function cancelAround(
   workload: Workload,
   running: JobReport,
@@ -129,7 +148,7 @@ async function cancelAround(
 ): Promise<void> {
   const { scene, history, random, keys } = workload;
   const key = { name: running.name, orderingKey: running.orderingKey! };
-  // The first key has a job with a long delay, which has to survive until the end.
+  // Never cancel the whole first key, because its long-delayed job has to survive until the end.
   const isByKey = random.chance(0.5) && key.orderingKey !== keys[0]!.orderingKey;
   const waiting = jobs.find(
     (job) => job.state === 'waiting' && job.orderingKey === key.orderingKey,
@@ -138,7 +157,8 @@ async function cancelAround(
   await (isByKey ? cancelByKey(workload, key) : cancelById(workload, target));
   const after = await scene.place.holdfast.jobs.get(target.name, target.id);
   if (after?.state !== 'cancelled') return;
-  // A job with a plan may have ended its attempt by itself just before the cancel.
+  // Don't count jobs that were set up to throw or snooze, because they may have stopped running
+  // just before the cancel.
   if (target === running && !Object(after.payload).plan)
     history.count(`running jobs cancelled by ${isByKey ? 'key' : 'ID'}`);
   if (random.chance(0.5)) await retry(workload, target, { hadFailed: false });

@@ -1,4 +1,7 @@
-/** Drives the producer processes. They enqueue single jobs and lists, both inside and outside their own transactions. */
+/**
+ * Drives the producer processes. They enqueue single jobs and lists, both inside and outside their
+ * own transactions.
+ */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import { TTL_MS } from '../jobs/messages.ts';
@@ -7,12 +10,17 @@ import { type Change, type NewJob, type Payload, toResource } from './applicatio
 import { findActiveResources, type Key, timeCall, type Workload } from './history.ts';
 
 const PLANS = ['throw', 'fail', 'snooze'] as const;
-/** Producers skip a key with a longer backlog, so that a slow machine can still drain it. */
+/**
+ * Producers skip keys that have more waiting jobs than this, so that a slow machine can keep up.
+ */
 const BACKLOG_MAX = 4;
 const HOLD_MS_MIN = 1.5 * TTL_MS;
-/** MongoDB aborts a transaction after a minute. */
+/** Stay below MongoDB's limit, which aborts a transaction after a minute. */
 const HOLD_MS_MAX = 5 * TTL_MS;
-/** SQLite has a single writer, so an open transaction blocks everyone, whether or not it enqueues jobs. */
+/**
+ * Keep transactions short on SQLite. It has a single writer, so any open transaction blocks
+ * everyone.
+ */
 const SQLITE_HOLD_MS = 500;
 
 export function newJob(
@@ -52,7 +60,10 @@ export async function produce(
   }
 }
 
-/** Enqueues a job on every key, and keeps the transaction open until a later job has finished on each of them. */
+/**
+ * Enqueues a job on every key, and keeps the transaction open until a later job has finished on
+ * each of them.
+ */
 export async function produceSlowly(workload: Workload, process: Replica): Promise<void> {
   const { scene, keys, signal } = workload;
   for (let version = 1; !signal.aborted; version++) {

@@ -1,4 +1,7 @@
-/** Runs the producers, the workers, and the operator while one fault after another hits a running job, and collects the evidence. */
+/**
+ * Runs the producers, the workers, and the operator while one fault after another hits a running
+ * job, and collects the evidence.
+ */
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
 import type { JobReport } from '../../../../packages/holdfast/src/model/jobs.ts';
@@ -42,7 +45,8 @@ export async function runWorkload(
     backlogs: new Map<string, number>(),
     signal: stop.signal,
   };
-  // Each part has its own generator, so a seed repeats its choices however the parts interleave.
+  // Give each part its own random generator, so that a seed reproduces its choices no matter how
+  // the parts interleave.
   const fork = (): Workload => ({ ...workload, random: random.fork() });
   const define: Define = async (worker) => {
     await worker.call('defineCounter', names.plain, { isFenced });
@@ -65,7 +69,10 @@ export async function runWorkload(
   return await collectEvidence(workload);
 }
 
-/** Each fault hits once between the handler's two transactions, and once inside the second one, right before its commit. */
+/**
+ * Lists the faults. Each kind of crash hits once between the handler's two transactions, and once
+ * right before the second one commits.
+ */
 function listFaults({ place, hasServer }: Scene): Fault[] {
   const commit = place.store === 'mongodb' ? 'add: commitTransaction' : 'add: commit';
   const faults = (['SIGSTOP', 'SIGKILL', 'unnoticed SIGSTOP'] as const).flatMap((kind) =>
@@ -86,7 +93,10 @@ async function injectFaults(workload: Workload, define: Define): Promise<void> {
   }
 }
 
-/** A victim that survives keeps working for a while, so that its stale state gets a chance to do damage. */
+/**
+ * Injects one fault. If the victim survives, it keeps working for a while, so that its stale state
+ * gets a chance to do damage.
+ */
 async function injectFault(workload: Workload, define: Define, fault: Fault): Promise<void> {
   const { scene, history } = workload;
   await until(() => !history.isCatchingUp, 'the long transaction to end');
@@ -100,7 +110,10 @@ async function injectFault(workload: Workload, define: Define, fault: Fault): Pr
   await victim.terminate();
 }
 
-/** A cancel that was already in flight can free the victim's key before any takeover, and then the fault has to be repeated. */
+/**
+ * Discards the latest crash if a concurrent cancel freed the victim's key before any takeover.
+ * Returns true if the fault has to be repeated.
+ */
 function discardIfRescued({ crashes, cancels }: History): boolean {
   const { atMs, jobs } = crashes.at(-1)!;
   const resources = jobs.map(({ name, orderingKey }) => toResource(name, orderingKey!));
@@ -112,7 +125,10 @@ function discardIfRescued({ crashes, cancels }: History): boolean {
   return isRescued;
 }
 
-/** A frozen victim stays frozen for more than a TTL, and until the other workers have finished a job on each of its keys. */
+/**
+ * Records the crash, and waits until other workers have finished a job on each of the victim's
+ * keys. A frozen victim stays frozen for more than a TTL.
+ */
 async function waitForTakeover(
   workload: Workload,
   stop: { fault: Fault; victim: Replica; atMs: number; isInTransaction: boolean },
@@ -120,7 +136,8 @@ async function waitForTakeover(
   const { scene, history } = workload;
   const { fault, victim, atMs, isInTransaction } = stop;
   const running = (await listRecentJobs(workload)).filter((job) => isRunningOn(job, victim));
-  // The payment is allowed to block its key. If the fault hit nothing else, it isn't recorded, and so it's repeated.
+  // The in-doubt payment is allowed to block its key, so a fault that only hit the payment proves
+  // nothing. We don't record that fault, which makes the caller repeat it.
   const jobs = running.filter((job) => job.orderingKey !== 'payments');
   if (running.length > 0 && jobs.length === 0) {
     history.count('faults repeated because they only hit a payment');
@@ -141,7 +158,9 @@ async function waitForTakeover(
   while (!hasProgress() && performance.now() < atMs + 2.1 * TTL_MS) await pause(200);
 }
 
-/** Fails if any job is stuck. Only the one with the long delay may be left. */
+/**
+ * Waits until every job has finished, except the one with the long delay. Throws if a job is stuck.
+ */
 async function drain(workload: Workload): Promise<void> {
   const isSettled = ({ id, state }: JobReport) =>
     ['completed', 'cancelled', 'skipped'].includes(state) ||

@@ -4,7 +4,7 @@ import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { close, inventory, locking } from './shop.ts';
 
-/** These cases must not depend on the speed of the machine. */
+/** A generous timeout, in seconds, so that the tests don't depend on the machine's speed. */
 const PATIENT = { timeout: 50 };
 const TAKEN = { code: 'not-acquired' };
 const makeKeys = (prefix, length) => Array.from({ length }, (_, at) => `${prefix}-${at}`);

@@ -17,7 +17,7 @@ import {
 } from '@vendure/core';
 import { config } from './config.ts';
 
-/** The body of the task `custom`, which each case replaces. */
+/** The body of the scheduled task named `custom`. Each test replaces it. */
 let work;
 const execute = ({ scheduledContext }) => work(scheduledContext);
 config.schedulerOptions.tasks.push(
@@ -41,13 +41,14 @@ const count = (name) =>
   connection.rawConnection.getRepository('ProductTranslation').countBy({ name });
 const readTask = async (id) => (await scheduler.getTaskList()).find((task) => task.id === id);
 
-/** The experiment limits the time. */
+/** Polls without a timeout, because the proof already limits the total time. */
 async function until(condition) {
   while (!(await condition())) await sleep(50);
 }
 
 async function runTask(id) {
-  // A worker stores its schedules in the background, so they may not be listed right after it starts.
+  // A worker stores its schedules in the background, so they may not be listed right after it
+  // starts.
   await until(() => readTask(id));
   const before = (await readTask(id)).lastExecutedAt;
   assert.deepEqual(await scheduler.runTask(id), { success: true });

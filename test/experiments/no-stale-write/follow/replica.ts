@@ -25,7 +25,7 @@ function listMethods(): unknown[] {
     .map(({ value }) => value);
 }
 
-// Sequelize and Knex print each refused commit and each ended connection.
+// Silence Sequelize and Knex, which log every rejected commit and closed connection.
 Object.assign(console, { warn() {}, log() {} });
 
 const before = listMethods();

@@ -33,7 +33,7 @@ export interface Tally {
   lost: number;
   refused: number;
   requests: number;
-  /** The errors and wrong results of the other requests. */
+  /** Errors and wrong results from the unrelated requests that share the pool. */
   readonly faults: string[];
 }
 
@@ -101,7 +101,7 @@ async function readValue(orm: Orm, seat: string, tx: unknown = orm.client): Prom
   return Number(((await orm.find(tx, seat))[0] as Sale).customer);
 }
 
-/** A request that has nothing to do with any lock. */
+/** Simulates an unrelated request that shares the pool but doesn't use a lock. */
 async function serveRequest(orm: Orm, number: number): Promise<void> {
   const seat = randomUUID();
   const sell = async (tx: unknown) => void (await orm.sell(tx, { seat, customer: String(number) }));
@@ -116,7 +116,8 @@ async function fightOverCounter(world: World, counter: number): Promise<void> {
   let acknowledged = 0;
   for (let round = 0; round < TAKEOVERS / COUNTERS; round++) {
     const isAtomic = round % 3 === 0;
-    // A holder that sleeps in a transaction keeps one of the four connections, so only one counter has such holders.
+    // A holder that sleeps inside a transaction ties up one of the four connections, so we only do
+    // that for one counter.
     const sleepsThrough = isAtomic ? counter === 0 : round % 3 === 1;
     acknowledged += await takeOver(world, seat, {
       isAtomic,
@@ -131,8 +132,9 @@ async function fightOverCounter(world: World, counter: number): Promise<void> {
 }
 
 /**
- * Returns how many updates the services have acknowledged. The old holder sleeps until its successor has finished, or
- * races it. An unaware one has only the text of its grant, so that, as after a pause, only the database can refuse it.
+ * Takes the lock from the old holder between its read and its write, and returns how many updates
+ * were acknowledged. The old holder either sleeps until its successor has finished, or races it.
+ * With `isUnaware`, it only has a serialized grant, so only the database can reject its write.
  */
 async function takeOver(
   { old, next, random, tally }: World,
@@ -165,7 +167,8 @@ async function takeOver(
   const subject = isUnaware ? { grant: String(grant) } : grant;
   await (old.following ? old.following.follow(subject, work, { lock: seat }) : work()).catch(
     (error) => {
-      // Until its read, the old holder was the rightful one.
+      // The takeover only happens after the old holder's read, so an earlier error is a real
+      // failure.
       if (!isInside) throw error;
       if (acknowledged === 1) tally.refused++;
     },
@@ -175,7 +178,10 @@ async function takeOver(
   return acknowledged;
 }
 
-/** Above `read committed`, every application repeats what PostgreSQL could not serialize. */
+/**
+ * Retries serialization failures, as any application must at isolation levels above `read
+ * committed`.
+ */
 async function repeatConflicts(work: () => Promise<void>): Promise<void> {
   for (;;) {
     try {

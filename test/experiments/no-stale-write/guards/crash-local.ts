@@ -156,7 +156,7 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
     write: async (directory, token, step) => {
       const marks = `${directory}/marks`;
       const cache = createServer((_request, response) => {
-        // The cache has no content, so each admitted purge reaches it and is confirmed.
+        // Respond like an empty cache, so that every purge the guard accepts is confirmed.
         response.writeHead(404, { 'cache-control': 'no-store' }).end();
       }).listen(0, '127.0.0.1');
       await once(cache, 'listening');

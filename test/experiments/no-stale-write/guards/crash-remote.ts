@@ -25,7 +25,8 @@ import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts
 const held = (token: number) => ({ lock: 'r', token });
 
 /**
- * The state after a crash: the newest effect, the mark, and whether an older token was accepted.
+ * The state after a crash: the token of the last write, the high-water mark, and whether an older
+ * token was accepted.
  */
 export interface Aftermath {
   readonly step: string;
@@ -74,8 +75,8 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
     const aftermath: Aftermath[] = [];
     try {
       let token = 10;
-      // In the control few kills hit between the effect and the mark, so it continues until one
-      // has.
+      // A random kill rarely lands between the control's write and its update of the high-water
+      // mark, so the control gets extra rounds until one does.
       const isOver = (): boolean => guarded || aftermath.some(({ stalePassed }) => stalePassed);
       for (let round = 0; round < rounds || (!isOver() && round < 10 * rounds); round++) {
         const client = new Redis(server.url, { retryStrategy: () => null, lazyConnect: true });
@@ -90,7 +91,7 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
             await writeKey(client, guard, token, guarded);
           }
         } catch {
-          // The server is gone.
+          // The writes fail once the server has been killed.
         }
         await killing;
         client.disconnect();
@@ -160,7 +161,7 @@ async function writeRow(
   };
   if (guarded) await guard.withFence(held(token), update);
   else {
-    // The control: mark and effect in two transactions, the effect first.
+    // The control writes first, and advances the high-water mark in a separate transaction.
     const { mark } = await rowState(pool);
     if (token < mark)
       throw new HoldfastError(
@@ -202,8 +203,8 @@ async function writeKey(
 type Fetch = (request: Request) => Promise<Response>;
 
 /**
- * Simulates a process that dies at its n-th request. From then on nothing is sent and nothing is
- * answered.
+ * Returns a `fetch` for a process that dies just before or after request number `at`. From then on,
+ * it sends nothing and never resolves.
  */
 function fetchUntilDeath(at: number, when: 'before' | 'after'): Fetch {
   let count = 0;

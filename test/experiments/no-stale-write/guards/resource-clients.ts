@@ -18,7 +18,7 @@ import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts
 export const GUARDS = ['postgres', 'redis', 'file', 'http', 'object', 'stream', 'cache'] as const;
 export type GuardName = (typeof GUARDS)[number];
 
-/** One write: its number as the writer sees it, the operation, and the token. */
+/** One write: the write count that the writer computed, a unique name, and the fencing token. */
 export interface Entry {
   readonly n: number;
   readonly operation: string;
@@ -36,7 +36,7 @@ export interface ResourceAddress {
 
 export interface ResourceClient {
   read(): Promise<Entry>;
-  /** Rejects with `stale-token` when the guard refuses. */
+  /** Throws `stale-token` if the guard rejects the write. */
   write(entry: Entry): Promise<void>;
   close(): Promise<unknown>;
 }
@@ -168,7 +168,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         return await line.ask(words);
       };
       return {
-        // Reading uses the same connection, and so the token of the following write.
+        // Read on the same connection that the write will use, so that both have the same token.
         read: async () => JSON.parse(await ask(current.token, 'get')),
         write: async (entry) => {
           const answer = await ask(entry.token, `set ${JSON.stringify(entry)}`);
@@ -205,7 +205,7 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
  */
 export const current = { grant: '', token: '0' };
 
-/** Returns the lock name of the guarded phase, whose workers use a separate namespace. */
+/** Returns the full name of the lock that the guarded workers use, including their namespace. */
 export function lockOf(guard: GuardName): string {
   return `guarded/${guard}`;
 }

@@ -38,7 +38,10 @@ export interface RunningResource {
   /** Every write that took effect, in order. */
   history(): Promise<readonly Entry[]>;
   stop(): Promise<unknown>;
-  /** A cache shows only what was read through it, so some writes may not appear. */
+  /**
+   * True if the history may miss some writes. For a cache, we only see what a reader happened to
+   * get.
+   */
   readonly sampled?: boolean;
 }
 
@@ -202,7 +205,7 @@ async function listen(server: Server): Promise<ListeningServer> {
   return { url: `http://127.0.0.1:${port}`, port, stop };
 }
 
-/** A service without token checks. It stores every write; the last one wins. */
+/** Starts an HTTP service that doesn't check tokens, so the last write wins. */
 async function startService(slowMs = 0): Promise<ListeningServer & { readonly history: Entry[] }> {
   const history: Entry[] = [];
   const listener: RequestListener = async (request, response) => {
@@ -216,7 +219,7 @@ async function startService(slowMs = 0): Promise<ListeningServer & { readonly hi
     const newest = history.at(-1) ?? INITIAL_STATE;
     const headers: Record<string, string> = { 'cache-control': 'max-age=3600' };
     if (newest.token !== '0') headers['holdfast-token'] = newest.token;
-    // Delays the answer, so that it may be outdated when it arrives.
+    // Delay the response, so that it may be out of date when it arrives.
     if (request.url === '/page') await pause(Math.random() * slowMs);
     response.writeHead(200, headers).end(JSON.stringify(newest));
   };

@@ -42,7 +42,8 @@ process.on('disconnect', () => process.exit());
 const client = await connect(task.backendUrl, {
   ttl: task.ttlMs,
   holder: task.name,
-  // Each phase has its own locks, so that no worker waits for holders of the previous phase.
+  // Use separate locks for the control, so that nobody waits for a holder left over from the other
+  // run.
   namespace: task.address.guarded ? 'guarded/' : 'control/',
 });
 const resource = await openResourceClient(task.address);

@@ -23,18 +23,21 @@ import type { Context } from '../../../../scripts/experiment.ts';
 export const LOCK = 'text';
 
 export interface Text {
-  /** Reads and writes within `withLock`. */
+  /** Reads and writes the string inside `withLock`. */
   update(change: (text: string) => string): Promise<unknown>;
-  /** Reads without a fence. */
+  /** Reads the string without going through the guard. */
   peek(): Promise<string>;
 }
 
 export interface Form {
-  /** Whether a stopped holder can make another one wait. */
+  /** Whether a paused holder can block its successor. */
   readonly canBlock: boolean;
   /** Starts the resource, and returns its address. */
   start(context: Context): Promise<string>;
-  /** Calls `step` before each request to the resource, or between the steps of a commit. */
+  /**
+   * Connects to the resource. It calls `step` before each request, or between the steps of a
+   * commit.
+   */
   open(address: string, locks: LockClient, step: (name: string) => void): Promise<Text>;
 }
 
@@ -100,7 +103,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
       pool.on('connect', (client) => {
         client.query = new Proxy(client.query, {
           apply(query, self, args) {
-            // A keep-alive is a comment, and comes at no fixed step.
+            // Don't count keep-alives, which are SQL comments, because their timing varies.
             if (!String(args[0]).startsWith('--'))
               step(/\b(begin|commit)\b/.exec(args[0])?.[0] ?? String(args[0]).split(' ')[0]!);
             return Reflect.apply(query, self, args);
@@ -121,7 +124,8 @@ export const FORMS: Readonly<Record<string, Form>> = {
   },
 
   mysql: databaseForm('mysql', '10s'),
-  // Nothing ends the transaction of a stopped process, so its successor must give up.
+  // Use a short timeout. SQLite can't abort a paused process's transaction, so the successor has to
+  // give up.
   sqlite: databaseForm('sqlite', '1s'),
   mongodb: databaseForm('mongodb', '10s'),
 
@@ -131,7 +135,8 @@ export const FORMS: Readonly<Record<string, Form>> = {
       const server = await startSeaweedFS();
       context.cleanup(() => server.stop());
       const store = { url: server.url, ...server.credentials };
-      // The first conditional write is slow, and can overlap with the other forms.
+      // SeaweedFS's first conditional write is slow, so get it done while the other guards are
+      // being tested.
       await guardObjects(store, { lock: LOCK });
       return JSON.stringify(store);
     },
@@ -162,7 +167,8 @@ function databaseForm(name: StoreName, waitTimeout: string): Form {
     async open(address, locks, step) {
       const sent = new Set<string>();
       const notes = await (await STORES[name]()).open(address, (text) => {
-        // A holder that waits repeats its statements. Those, and keep-alives, come at no fixed step.
+        // Don't count keep-alives, or statements that a waiting holder retries, because their
+        // timing varies.
         if (sent.has(text) || /^(abortTransaction|do 0)/.test(text)) return;
         sent.add(text);
         step(

@@ -11,17 +11,22 @@ import {
 import { FORMS, LOCK, type Text } from './forms.ts';
 import { runWorker } from './worker.ts';
 
-/** Keeps the text short. A check looks only for the words of the last two updates. */
+/** How many words the string keeps. The checks only look for the last two updates. */
 const WORDS_KEPT = 5;
 
 const locks = await connect(process.env.BACKEND_URL!, { ttl: '5m', log: () => {} });
 let text: Text;
 let step = (_name: string): void => {};
-/** That of the guard's `withFence`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
+/**
+ * The outcome that the guard itself reported. We prefer it because `withLock` reports a lost lock
+ * as `unknown`, in case the callback had other side effects, and ours has none.
+ */
 let outcome: string | undefined;
 let beforeFence = async (): Promise<void> => {};
 
-/** Its grants always claim to be held, so that only the resource can refuse them. */
+/**
+ * A lock client whose grants always claim to be held, so that only the resource can reject them.
+ */
 const unaware = {
   reportRejection() {},
   createLock: () => ({

@@ -15,10 +15,10 @@ import type { Context } from '../../../../scripts/experiment.ts';
 
 const TTL_MS = 2_000;
 
-/** Arguments and results of tasks: plain values, because they travel between processes. */
+/** A task's arguments or results. They're plain values, because they're sent between processes. */
 export type Details = Readonly<Record<string, string | number | boolean>>;
 
-/** What a task can use. */
+/** What a task has access to in the worker process. */
 interface TaskContext {
   readonly locks: LockClient;
   readonly name: string;
@@ -40,7 +40,7 @@ interface Message {
   readonly details: Details;
 }
 
-/** A running task. */
+/** A running task, with promises that resolve when it pauses and when it finishes. */
 export interface TaskRun {
   readonly paused: Promise<Details>;
   readonly done: Promise<Details>;
@@ -93,7 +93,7 @@ export class Worker {
     return Object.fromEntries(workers.map((worker) => [worker.name, worker])) as Record<N, Worker>;
   }
 
-  /** Starts a task that pauses. */
+  /** Starts a task without waiting for it, so that the caller can act when it pauses. */
   start(task: string, details: Details): TaskRun {
     rmSync(this.#resumeFile, { force: true });
     const id = ++this.#lastId;
@@ -107,10 +107,10 @@ export class Worker {
     return { paused: run.paused.promise, done: run.done.promise };
   }
 
-  /** Runs a task to its end. */
+  /** Runs a task and returns its result. */
   async run(task: string, details: Details): Promise<Details> {
     const run = this.start(task, details);
-    // A task that pauses all the same is resumed at once.
+    // If the task pauses, resume it right away.
     void run.paused.then(
       () => this.resume(),
       () => {},
@@ -159,7 +159,10 @@ export class Worker {
   }
 }
 
-/** The main function of a worker process: runs the requested tasks until the parent ends. */
+/**
+ * The main function of a worker process. It runs the tasks that its parent sends until the parent
+ * disconnects.
+ */
 export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<void> {
   const {
     NAME: name = '',
@@ -167,7 +170,7 @@ export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<
     RESUME_FILE: resumeFile = '',
   } = process.env;
   const send = (message: Message): void => void process.send?.(message);
-  // Without a log, it would warn of its waits.
+  // Silence the logger, which would warn about long waits.
   const locks = await connect(backendUrl, { ttl: TTL_MS, holder: name, log: () => {} });
   const parent = process.ppid;
   process.on('message', (request: Request) => {
@@ -176,7 +179,7 @@ export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<
       send({ id, type: 'paused', details: shown });
       const clock = new Int32Array(new SharedArrayBuffer(4));
       while (!existsSync(resumeFile)) {
-        // Without its parent nothing can resume this process.
+        // Exit if the parent has died, because nothing else can resume this process.
         if (process.ppid !== parent) process.exit();
         Atomics.wait(clock, 0, 0, 5);
       }

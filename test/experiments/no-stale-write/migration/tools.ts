@@ -3,10 +3,10 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 export interface Tool {
-  /** Shell commands that apply the first step, and all steps. */
+  /** `first` is a shell command that applies the first migration, and `all` applies all of them. */
   readonly first: string;
   readonly all: string;
-  /** Each step is a list of statements. */
+  /** Writes the project's files. Each step is a migration, given as a list of SQL statements. */
   write(project: string, steps: readonly (readonly string[])[]): void;
 }
 

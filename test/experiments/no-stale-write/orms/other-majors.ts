@@ -1,7 +1,7 @@
 /**
- * Runs `prove orms` with Prisma 6, MikroORM 6, and TypeORM 0.3. These can't be
- * installed alongside our pinned major versions, so they get a copy of the source under `.cache`,
- * where Node.js can still resolve every other package.
+ * Runs `prove orms` with Prisma 6, MikroORM 6, and TypeORM 0.3. These can't be installed alongside
+ * our pinned major versions, so they get a copy of the source under `.cache`, where Node.js can
+ * still resolve every other package.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -17,15 +17,16 @@ const PACKAGES = [
   ),
   ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
   `typeorm@${TYPEORM}`,
-  // This library patches the TypeORM that is installed beside it.
+  // This library patches whichever TypeORM is installed next to it, so the copy needs its own.
   'typeorm-transactional@0.5.0',
-  // Otherwise, the CLI would load the old version that Knex depends on.
+  // Install our version of commander, or the CLI would load the older one that Knex depends on.
   `commander@${LIBRARY.manifest.dependencies!.commander}`,
 ];
 const STEP_MS_MAX = 600_000;
 
 export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
-  // MikroORM 6 mistakes a folder with a dot in its name for a file, and looks for packages above it.
+  // Keep dots out of the folder's name, because MikroORM 6 would mistake the folder for a file and
+  // look for packages in its parent.
   const cwd = resolve(
     '.cache',
     ['orms', PRISMA, MIKRO_ORM, TYPEORM].join('-').replaceAll('.', '_'),
@@ -68,11 +69,12 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     '--clients',
     'Prisma,MikroORM,TypeORM',
     '--json',
-    // Some driver tests disconnect while a transaction is waiting for a connection. That makes
-    // Prisma 6 hang, even without a guard.
+    // Skip the driver tests for Prisma 6. Some of them disconnect while a transaction is waiting
+    // for a connection, which makes it hang even without a guard.
     ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
   ];
-  // The copy needs its own loader, because ours would resolve `#support` to this repository and its ORM versions.
+  // The copy needs its own loader, because ours would resolve `#support` to this repository and its
+  // ORM versions.
   const flags = ['--conditions=holdfast/source', '--import', './scripts/typescript.mjs'];
   const { stdout, stderr } = await run(process.execPath, [...flags, ...args]).catch(
     (error) => error,

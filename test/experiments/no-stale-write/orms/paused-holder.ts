@@ -31,7 +31,7 @@ const outcomes = shops.map(async ({ name, orm, holdfast }) => {
       .withLock(plain, () => book(orm, orm.client, { ...late, seat: plain }))
       .catch(() => {}),
   ]);
-  // The client must still work.
+  // Check that the client still works after losing its lock.
   const again = holdfast.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'old' }));
   return `${outcome}; then ${await again.catch(describeFailure)}`;
 });

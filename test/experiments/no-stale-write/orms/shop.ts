@@ -16,7 +16,10 @@ export interface Shop {
   readonly holdfast: Holdfast<unknown>;
 }
 
-/** The experiment uses only what the clients and guards of both databases have in common. */
+/**
+ * Returns the clients for a database URL. The cast is safe because the proof only uses features
+ * that PostgreSQL and MySQL have in common.
+ */
 export function clientsOf(url: string): typeof ORMS {
   return url.startsWith('mysql:') ? (MYSQL_ORMS as typeof ORMS) : ORMS;
 }
@@ -33,7 +36,7 @@ export function openHoldfast(
   )(client, options);
 }
 
-/** The second URL, if there is one, points to PgBouncer. */
+/** Opens each client on each URL. The second URL, if there is one, points to PgBouncer. */
 export async function openShops(
   locks: LockClient,
   clients: readonly string[],
@@ -42,7 +45,8 @@ export async function openShops(
   const shops: Shop[] = [];
   for (const client of clients) {
     for (const url of urls) {
-      // A guarded transaction and its control are open at once, and Holdfast leaves two connections free.
+      // The pool needs four connections: one for the guarded transaction, one for its control, and
+      // two that Holdfast keeps free.
       const orm = await clientsOf(url)[client]!(url, 4);
       const holdfast = await openHoldfast(url, orm, { locks });
       shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, holdfast });
@@ -54,7 +58,7 @@ export async function openShops(
 export interface Booking {
   readonly seat: string;
   readonly customer: string;
-  /** Runs between the read and the write. */
+  /** A callback that runs after checking that the seat is available, and before selling it. */
   readonly meanwhile?: () => unknown;
 }
 

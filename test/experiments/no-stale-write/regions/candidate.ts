@@ -28,23 +28,23 @@ import {
 } from '../../../../packages/holdfast/src/index.ts';
 import { UNCHECKED } from './pages.ts';
 
-/** The arguments of the program, as JSON. */
+/** The program's options, which are passed as one JSON argument. */
 export interface CandidateOptions {
   readonly region: string;
-  /** The backend of the region, for the election. */
+  /** The region's own backend, which elects its purge leader. */
   readonly backendUrl: string;
-  /** The backend of all regions, which numbers the changes of each page. */
+  /** The backend that all regions share. Its tokens serve as the pages' version numbers. */
   readonly globalBackendUrl: string;
   readonly ttlMs: number;
   readonly origin: string;
   readonly nginx: NginxCacheOptions;
   readonly varnish: string;
-  /** The ports of the agent. They belong to the leader. */
+  /** The cache agent's ports. Only the current leader listens on them. */
   readonly backendPort: number;
   readonly controlPort: number;
-  /** The directory for the marks of the agent, which all candidates of the region share. */
+  /** The directory for the agent's high-water marks. The region's candidates share it. */
   readonly marks: string;
-  /** The directory for purges that are not confirmed, which they share as well. */
+  /** The directory for unconfirmed purges. The region's candidates share it. */
   readonly purges: string;
   readonly regions: readonly CacheRegion[];
 }
@@ -62,9 +62,9 @@ export type Order =
 export type Message =
   | { readonly type: 'ready' | 'leading' }
   | { readonly type: 'changed'; readonly token: number; readonly grant: string }
-  /** The URLs of the caches that have not confirmed the purge of the first page. */
+  /** `unconfirmed` has the URLs of the caches that didn't confirm the first page's purge. */
   | { readonly type: 'purged'; readonly unconfirmed: readonly string[] }
-  /** What this process has done so far. */
+  /** How many requests this process has handled so far, and its CPU time. */
   | { readonly type: 'report'; readonly requests: number; readonly processorMs: number };
 
 const tell = (message: Message): void => void process.send?.(message);
@@ -93,13 +93,16 @@ async function run(options: CandidateOptions): Promise<void> {
   process.once('disconnect', () => process.exit());
   tell({ type: 'ready' });
   await locks.election('purges').lead(async (leadership) => {
-    // The former leader may have failed before its purges were confirmed.
+    // Retry any purges that the previous leader didn't get confirmed before it failed.
     void outbox.retry();
     await runAgent(leadership, options);
   });
 }
 
-/** Begins again if the lock is lost, as in a long failover of the global backend. */
+/**
+ * Changes a page under its lock. It retries if the lock is lost, which can happen during a slow
+ * failover of the global backend.
+ */
 async function change(locks: LockClient, origin: string, page: string): Promise<Message> {
   for (;;) {
     try {
@@ -154,7 +157,7 @@ async function runAgent(leadership: Leadership, options: CandidateOptions): Prom
   await agent.close();
 }
 
-/** The former leader may still have the port for a moment. */
+/** Retries until the port is free, because the previous leader may still have it for a moment. */
 async function listen(server: Server, port: number): Promise<void> {
   for (;;) {
     server.listen(port, '127.0.0.1');

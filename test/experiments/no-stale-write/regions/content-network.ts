@@ -11,31 +11,37 @@ import { Region } from './region.ts';
 export const CACHE_NEEDS = { etcd: 'etcd-server', nginx: 'nginx', varnishd: 'varnish' } as const;
 
 const NAMES = ['east', 'west', 'south'];
-/** How long a purge waits for a region that is cut off. */
+/** How long a purge waits for a region that's cut off. */
 const CUT_OFF_MS = 2_000;
 const FAILOVER_MS_MAX = 30_000;
 
 export interface Usage {
-  /** Between the global backend and its clients. */
+  /** The number of messages between the global backend and its clients. */
   readonly backendMessages: number;
-  /** Of the purge leaders, with the caches, the origin and each other. */
+  /**
+   * The number of messages that purge leaders exchanged with the caches, the origin, and each
+   * other.
+   */
   readonly messages: number;
-  /** Of the purge leaders that have only received purges. */
+  /** The CPU time used by the purge leaders that only received purges. */
   readonly processorMs: number;
 }
 
 export class ContentNetwork {
   readonly regions: readonly Region[];
-  /** Caches that confirmed a purge and then had older content. */
+  /** How many times a cache confirmed a purge but then served older content. */
   falseConfirmations = 0;
-  /** Purges that did not name a cache of the region that was cut off, or that named others after all faults. */
+  /**
+   * How many purges misreported which caches hadn't confirmed, by either leaving out an unreachable
+   * cache or listing a healthy one.
+   */
   wrongNames = 0;
-  /** Purges whose sender was killed, and that no other one has repeated. */
+  /** How many purges were never retried after their sender was killed. */
   lostPurges = 0;
   readonly numberingMs: number[] = [];
   readonly takeoversMs: number[] = [];
   readonly #context: Context;
-  /** The members of the global backend. A restarted one takes the place of its former process. */
+  /** The global etcd cluster's members. When a member restarts, its entry is replaced. */
   readonly #members: Etcd[];
   readonly #replicas: readonly Replica[];
   #readers: Readers | undefined;
@@ -72,33 +78,33 @@ export class ContentNetwork {
     return this.regions.flatMap(({ address }) => address.caches);
   }
 
-  /** How often the caches went back to older content, with a check of the numbers and without. */
+  /** How many times a cache reverted to older content, with and without the version check. */
   get returns(): { readonly checked: number; readonly unchecked: number } {
     const returns = (page: string): number => this.#readers?.returns(page) ?? 0;
     return { checked: returns(PAGE), unchecked: returns(UNCHECKED + PAGE) };
   }
 
-  /** The first region changes and purges the page, without a fault. */
+  /** Changes and purges the page from the first region, without any faults. */
   async publish(): Promise<void> {
     const [region] = this.regions;
     const { grant } = await region!.change(PAGE);
     await region!.purge([PAGE], grant, FAILOVER_MS_MAX);
   }
 
-  /** What the network has used so far. */
+  /** Returns the messages and CPU time that the CDN has used so far. */
   async usage(): Promise<Usage> {
     const reports = await Promise.all(this.regions.map((region) => region.report()));
     const counts = await Promise.all(this.#members.map(({ url }) => countMessages(url)));
     const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
     return {
       backendMessages: sum(counts),
-      // Each request has an answer.
+      // Count each request twice, to include its response.
       messages: 2 * sum(reports.map(({ requests }) => requests)),
       processorMs: sum(reports.slice(1).map(({ processorMs }) => processorMs)),
     };
   }
 
-  /** Reads from now on. */
+  /** Starts the background readers that watch for caches reverting to older content. */
   read(): void {
     this.#readers = Readers.start(this.#context, this.caches, BOTH);
   }
@@ -116,7 +122,10 @@ export class ContentNetwork {
     await this.#killSender(remote, other);
   }
 
-  /** Two regions change the page at the same time, while the third one is cut off. Returns the grants in their order. */
+  /**
+   * Two regions change the page concurrently while the third is cut off. Returns their grants,
+   * oldest first.
+   */
   async #changeWithout(remote: Region, ...editors: Region[]): Promise<readonly string[]> {
     remote.cutOff();
     const changes = editors.map(async (editor) => {
@@ -135,7 +144,10 @@ export class ContentNetwork {
     return done.sort((a, b) => a.token - b.token).map(({ grant }) => grant);
   }
 
-  /** The region gets the newer purge first. Then its origin fails over to a replica that lags behind, and the older purge arrives. */
+  /**
+   * Delivers two purges to a region out of order. After the newer purge, the region's origin falls
+   * behind, and then the older purge arrives.
+   */
   async #purgeLate(
     remote: Region,
     replica: Replica,
@@ -145,7 +157,7 @@ export class ContentNetwork {
     const { name, caches } = remote.address;
     const left = await sender.purge(BOTH, newer!, FAILOVER_MS_MAX);
     if (left.length > 0) this.wrongNames++;
-    // The readers have the newer content now.
+    // Read the page, so that the caches and the readers see the newer content.
     const read = (page: string) => Promise.all(caches.map((cache) => versionAt(cache, page)));
     await Promise.all(BOTH.map(read));
     replica.behind = 1;
@@ -157,7 +169,7 @@ export class ContentNetwork {
     replica.behind = 0;
   }
 
-  /** The leader of the global backend and a purge leader are killed. Then the page is changed. */
+  /** Kills the global backend's leader and one region's purge leader, and then changes the page. */
   async #failOver(region: Region, editor: Region): Promise<void> {
     const members = new Members(this.#members.map(({ url }) => url));
     const { member } = await members.leader();
@@ -178,7 +190,10 @@ export class ContentNetwork {
     this.#members[member] = await this.#members[member]!.restart();
   }
 
-  /** A purge leader is killed while it waits for a region that is cut off. The next leader has to repeat the purge. */
+  /**
+   * Kills a purge leader while it's waiting for a region that's cut off. The next leader has to
+   * retry the purge.
+   */
   async #killSender(remote: Region, sender: Region): Promise<void> {
     const { name, caches } = remote.address;
     remote.cutOff();
@@ -195,7 +210,7 @@ export class ContentNetwork {
     );
   }
 
-  /** Resolves with false if a cache still has older content after the longest failover. */
+  /** Waits until every cache has at least this version. Returns false if that takes too long. */
   async #waitFor(caches: readonly string[], token: number): Promise<boolean> {
     const untilMs = performance.now() + FAILOVER_MS_MAX;
     while (performance.now() < untilMs) {
@@ -206,7 +221,7 @@ export class ContentNetwork {
     return false;
   }
 
-  /** Returns the region and the program of each cache. */
+  /** Names each cache by its region and software, such as "east nginx". */
   #describe(urls: readonly string[]): string {
     const names = this.regions.flatMap(({ address: { name, caches } }) =>
       caches.flatMap((url, i) =>
@@ -216,7 +231,7 @@ export class ContentNetwork {
     return names.join(', ') || 'no cache';
   }
 
-  /** Compares the content of the caches that have confirmed a purge with its token. */
+  /** Counts any cache that confirmed a purge but still serves an older version. */
   async #compare(token: number, unconfirmed: readonly string[]): Promise<void> {
     for (const cache of this.caches.filter((one) => !unconfirmed.includes(one))) {
       const version = await versionAt(cache, PAGE);

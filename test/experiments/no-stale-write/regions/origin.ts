@@ -6,11 +6,14 @@ import { UNCHECKED } from './pages.ts';
 
 export interface Replica {
   readonly url: string;
-  /** How many changes it is behind. */
+  /** How many changes this replica lags behind the store. */
   behind: number;
 }
 
-/** The content of a page is the token under which it was written. */
+/**
+ * Starts the replicas. To make versions easy to compare, a page's content is just the token that it
+ * was written with.
+ */
 export async function startReplicas(context: Context, size: number): Promise<readonly Replica[]> {
   const pages = new Map<string, string[]>();
   const start = async (): Promise<Replica> => {

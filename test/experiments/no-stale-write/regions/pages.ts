@@ -1,8 +1,8 @@
 /** The page that all regions change. */
 export const PAGE = '/page';
 
-/** Below this path, all purges and contents pass without a look at their numbers. */
+/** The control's path prefix. Purges and content under this path skip the version check. */
 export const UNCHECKED = '/unchecked';
 
-/** The page, and its copy without the check. */
+/** The page, and the control's copy of it. */
 export const BOTH: readonly string[] = [PAGE, UNCHECKED + PAGE];

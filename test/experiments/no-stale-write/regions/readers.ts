@@ -25,7 +25,7 @@ export class Readers {
     return readers;
   }
 
-  /** How often the caches went back to older content of a page. */
+  /** How many times a cache has reverted to an older version of this page. */
   returns(page: string): number {
     return this.#returned.get(page) ?? 0;
   }
@@ -37,7 +37,7 @@ export class Readers {
       if (version !== undefined) {
         this.reads++;
         const newest = this.#newest.get(cache + page) ?? 0;
-        // Counts a change to older content once, not each time that it is read.
+        // Count each revert once, rather than every time we read the older version.
         if (version < newest && version !== last) {
           this.#returned.set(page, this.returns(page) + 1);
         }
@@ -49,7 +49,7 @@ export class Readers {
   }
 }
 
-/** Returns undefined if the cache has no content now. */
+/** Returns the version of a page that a cache serves, or undefined if the request fails. */
 export async function versionAt(cache: string, page: string): Promise<number | undefined> {
   try {
     const signal = AbortSignal.timeout(RESPONSE_MS_MAX);

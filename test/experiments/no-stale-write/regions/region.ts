@@ -19,19 +19,19 @@ const TTL_MS = 2_000;
 
 type Candidate = HostWorker<Order, Message>;
 
-/** What all regions use. */
+/** The services outside the region that it depends on. */
 export interface Surroundings {
-  /** The ports of the members of the global backend. */
+  /** The ports of the global etcd cluster's members. */
   readonly members: readonly number[];
   /** The URL of the region's replica of the origin. */
   readonly origin: string;
 }
 
 export class Region {
-  /** For purges from other regions. */
+  /** Where other regions send their purges. */
   readonly address: CacheRegion;
   readonly #context: Context;
-  /** The links to the rest of the world. */
+  /** Proxies for the region's connections to the outside, so that we can cut it off. */
   readonly #links: readonly CuttableProxy[];
   readonly #options: Omit<CandidateOptions, 'regions'>;
   #regions: readonly CacheRegion[] = [];
@@ -75,7 +75,7 @@ export class Region {
     });
   }
 
-  /** Resolves when the region has a purge leader. */
+  /** Starts the region's candidates, and resolves when one has been elected purge leader. */
   async join(regions: readonly CacheRegion[]): Promise<void> {
     this.#regions = regions;
     await Promise.all([this.#addCandidate(), this.#addCandidate()]);
@@ -90,12 +90,14 @@ export class Region {
     for (const link of this.#links) link.heal();
   }
 
-  /** Loses the requests that have not arrived while the region was cut off. */
+  /**
+   * Drops the requests that were held up while the region was cut off, so that they never arrive.
+   */
   loseRequests(): void {
     for (const link of this.#links) link.reset();
   }
 
-  /** Kills the purge leader. Resolves with the milliseconds until the region has the next one. */
+  /** Kills the purge leader, and returns how many milliseconds it took to elect a new one. */
   async replaceLeader(): Promise<number> {
     const { process } = await this.#leader.promise;
     this.#leader = Promise.withResolvers();
@@ -107,12 +109,14 @@ export class Region {
     return ms;
   }
 
-  /** Changes a page under its lock of the global backend. */
+  /** Changes a page while holding its lock in the global backend. */
   async change(page: string): Promise<Message & { readonly type: 'changed' }> {
     return await (await this.#leader.promise).ask({ type: 'change', page }, 'changed');
   }
 
-  /** Resolves with the URLs of the caches that have not confirmed the purge of the first page. */
+  /**
+   * Purges pages, and returns the URLs of the caches that didn't confirm the first page's purge.
+   */
   async purge(
     pages: readonly string[],
     grant: string,
@@ -140,7 +144,10 @@ export class Region {
     await started;
   }
 
-  /** On a busy machine, a leader may also lose its lease. */
+  /**
+   * Records the new leader, even if we didn't kill the old one. On a busy machine, a leader can
+   * lose its lease by itself.
+   */
   #setLeader(candidate: Candidate): void {
     this.#leader.resolve(candidate);
     this.#leader = Promise.withResolvers();

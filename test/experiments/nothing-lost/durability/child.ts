@@ -1,6 +1,6 @@
 /**
- * The process under test. It runs a scripted workload on a directory's store, and prints one line to
- * stdout for each response:
+ * The process under test. It runs a scripted workload on a directory's store, and prints one line
+ * to stdout for each response:
  *
  * - `open`: the store is open.
  * - `a INDEX REVISION`: a put was acknowledged.
@@ -24,7 +24,7 @@ export interface Script {
   readonly outstanding: number;
   readonly ack: 'after' | 'early' | 'swallow';
   readonly valueBytes: number;
-  /** Options for opening the store: sizes, the thread that syncs, the owner to take over from. */
+  /** Options for opening the store, such as its segment size or an owner to take over from. */
   readonly options?: WriterOptions;
   /** Makes the process ignore a takeover of its store. Only controls use this. */
   readonly ignoresTakeover?: boolean;
@@ -32,7 +32,7 @@ export interface Script {
 
 const script = JSON.parse(process.argv[2] ?? '{}') as Script;
 
-/** Writes synchronously, so that the report is out before the process can be killed. */
+/** Prints a line synchronously, so that a kill can't lose it. */
 function report(line: string): void {
   writeSync(1, `${line}\n`);
 }
@@ -40,7 +40,7 @@ function report(line: string): void {
 async function run(): Promise<void> {
   if (script.ignoresTakeover) {
     Ownership.prototype.ensureOwned = () => {};
-    // An owner also notices a takeover when its successor has removed its journal.
+    // Also hide that the journal was deleted, which is the other way an owner notices a takeover.
     Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
   }
   const backend = await LocksWriter.open(script.path, script.options);

@@ -13,15 +13,16 @@ import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts
 import { segmentsIn } from '../../../../packages/holdfast/src/storage/file/files.ts';
 
 export type Command =
-  /** Puts keys from `from` on until the disk is full. */
+  /** Puts keys, starting at index `from`, until the disk is full. */
   | { readonly do: 'fill'; readonly from: number }
   /**
-   * All operations that must keep working while the disk is full; deletes the keys `from` to `to`.
+   * Runs the operations that must work on a full disk, including deleting the keys between `from`
+   * and `to`.
    */
   | ({ readonly do: 'work' } & Work)
-  /** Makes eight large puts at a time until some are refused, then frees their space. */
+  /** Puts large values, eight at a time, until they're rejected, and then deletes them. */
   | { readonly do: 'put-large' }
-  /** After space is available again: puts `count` keys from `from` on. */
+  /** Puts `count` keys, starting at index `from`, once there's free space again. */
   | { readonly do: 'recover'; readonly from: number; readonly count: number }
   | { readonly do: 'close' };
 
@@ -29,7 +30,7 @@ export interface Work {
   readonly from: number;
   readonly to: number;
   readonly forMs: number;
-  /** Ends the work earlier, after this many deletions and in this segment of the journal. */
+  /** Stops early once this many keys have been deleted and the journal has reached this segment. */
   readonly goal?: { readonly deletes: number; readonly segment: number };
 }
 
@@ -46,7 +47,7 @@ function report(line: string): void {
   writeSync(1, `${line}\n`);
 }
 
-/** Returns false if the store refuses the put for lack of space. */
+/** Returns false if the store rejects the put because the disk is full. */
 async function put(writer: LocksWriter, key: string, value = VALUE): Promise<boolean> {
   try {
     await writer.write(key, value);
@@ -59,7 +60,7 @@ async function put(writer: LocksWriter, key: string, value = VALUE): Promise<boo
 
 async function fill(writer: LocksWriter, from: number): Promise<Counts> {
   for (let i = 0; i < 100; i++) {
-    // The renewals of the second kind are written to the disk.
+    // Use both kinds of session, because renewing a `ttl` session has to write to the disk.
     const { id: session } = await writer.owner.call('open', {
       ...SESSION,
       life: i % 2 ? 'process' : 'ttl',
@@ -94,7 +95,7 @@ async function work(writer: LocksWriter, { from, to, forMs, goal }: Work): Promi
       counts.deletes++;
     }
     await owner.call('renew', waiters[counts.renewals++ % waiters.length]!.session);
-    // Takes more room than the deletion has made, so that the store stays full.
+    // Try to put more data than the delete freed, so that the store stays full.
     if (!(await put(writer, `filler/${from}/${index}`, VALUE + VALUE))) counts.refusals++;
     const isEnough = goal && counts.refusals > 0 && counts.deletes >= goal.deletes;
     if (isEnough && segmentsIn(directory).at(-1)!.number >= goal.segment) break;
@@ -113,7 +114,7 @@ async function putLarge(writer: LocksWriter): Promise<Counts> {
 }
 
 async function recover(writer: LocksWriter, from: number, count: number): Promise<Counts> {
-  // A file system may release the space of removed files with a delay.
+  // Retry for a while, because the file system may be slow to free the space of deleted files.
   const endMs = performance.now() + RECOVERY_MS;
   while (!(await put(writer, 'large/again', LARGE)) && performance.now() < endMs) await pause(50);
   let accepted = 0;

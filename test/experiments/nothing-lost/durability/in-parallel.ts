@@ -1,4 +1,4 @@
-/** Runs `work` on all items, at most `atOnce` at a time. */
+/** Calls `callback` on every item, with at most `atOnce` calls running at a time. */
 export async function inParallel<T>(
   items: Iterable<T>,
   work: (item: T) => Promise<void>,

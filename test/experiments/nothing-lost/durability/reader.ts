@@ -27,7 +27,7 @@ import { OrderedTable } from '../../../../packages/holdfast/src/storage/table/or
 
 const CHECKPOINT_HEAD = 43;
 
-/** A digest over every key and value of the table, read by scan and by key. */
+/** Hashes every key and value in the table, reading each one both by scan and by key. */
 function digest(table: OrderedTable): string {
   const hash = createHash('sha256');
   const keys: Bytes[] = [];

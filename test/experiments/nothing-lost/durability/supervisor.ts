@@ -8,16 +8,19 @@ import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts
 import type { Script } from './child.ts';
 
 export interface RunResult {
-  /** Index → revision; 0 if the process did not know the revision. */
+  /**
+   * The revision of each acknowledged put, by index. It's 0 if the process didn't know the
+   * revision.
+   */
   readonly acknowledged: ReadonlyMap<number, number>;
   readonly errors: readonly string[];
-  /** An acknowledgement came after an error. */
+  /** True if the process acknowledged a put after it had reported an error. */
   readonly afterError: boolean;
-  /** The script was completed. */
+  /** True if the script ran to completion. */
   readonly ended: boolean;
   readonly signal: NodeJS.Signals | null;
   readonly code: number | null;
-  /** The beginning of its standard error. */
+  /** The first part of the process's stderr. */
   readonly stderr: string;
 }
 
@@ -27,17 +30,18 @@ export interface Running {
   readonly child: ChildProcess;
   /** Sends a signal to the whole process group, which includes strace. */
   signal(name: NodeJS.Signals): void;
-  /** All acknowledgements so far; grows. */
+  /** The puts that have been acknowledged so far. The map grows while the process runs. */
   readonly acknowledged: ReadonlyMap<number, number>;
   readonly finished: Promise<RunResult>;
 }
 
-/** Starts the process under test (`child.ts`, compiled), behind `prefix` (strace, for one). */
+/** Starts the bundled `child.ts`. `prefix` is a command to run it under, such as strace. */
 export function start(program: string, script: Script, prefix: readonly string[] = []): Running {
   const command = [...prefix, process.execPath, program, JSON.stringify(script)];
   const child = spawn(command[0]!, command.slice(1), {
     detached: true,
-    // strace counts calls for each thread. With one thread in the pool there are only two counts.
+    // strace counts system calls per thread, so use a single pool thread to keep the counts
+    // predictable.
     env: { ...process.env, UV_THREADPOOL_SIZE: '1' },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
@@ -78,11 +82,13 @@ export function start(program: string, script: Script, prefix: readonly string[]
 }
 
 export interface Verdict {
-  /** Acknowledged writes that are missing or have another revision. */
+  /** How many acknowledged writes are missing or have the wrong revision. */
   readonly lost: number;
-  /** Acknowledged writes whose revision belongs to another change, too. */
+  /** How many acknowledged writes share their revision with another change. */
   readonly reused: number;
-  /** Why the store could not be opened; all acknowledged writes then count as lost. */
+  /**
+   * Why the store couldn't be opened, if it couldn't. All acknowledged writes then count as lost.
+   */
   readonly refused: string | undefined;
 }
 
@@ -109,7 +115,9 @@ export async function verify(
   }
 }
 
-/** The revision of every put in the store, by index, and the revision of the next change. */
+/**
+ * Returns the revision of every put in the store, by index, and the revision of the next change.
+ */
 async function readHistory(path: string): Promise<{ history: Map<number, number>; next: number }> {
   const backend = await LocksWriter.open(path, { create: false });
   try {
@@ -120,8 +128,8 @@ async function readHistory(path: string): Promise<{ history: Map<number, number>
 }
 
 /**
- * Returns the strace command that injects a fault into one system call, on all files or on one. It
- * does not use the faster seccomp mode, which cannot count calls.
+ * Returns the strace command that injects a fault into one system call, optionally only on one
+ * file. It doesn't use the faster seccomp mode, which can't count calls.
  */
 export function strace(call: string, action: string, file?: string): string[] {
   const inject = `inject=${call}:${action}`;

@@ -20,7 +20,7 @@ export type FromWorker =
   | {
       readonly type: 'outcome';
       readonly key: string;
-      /** Undefined if the outcome is unknown. */
+      /** The write's revision, or undefined if its outcome is unknown. */
       readonly revision?: number;
       readonly startedAtMs: number;
     }

@@ -22,14 +22,13 @@ export class WorkerPool {
   accepted = 0;
   refused = 0;
   openWrites = 0;
-  /** Writes that were accepted although a greater token had been seen. */
+  /** How many writes were accepted even though a higher token had been seen. */
   twoHolders = 0;
-  /** Grants whose token is not greater than a token reported before the grant was requested. */
-  nonIncreasingTokens = 0;
   /**
-   * Called with the process id of a lock holder that has requested the register values and not
-   * written yet.
+   * How many grants had a token that wasn't higher than one reported before the lock was requested.
    */
+  nonIncreasingTokens = 0;
+  /** Called with a lock holder's process ID, between its read and its write. */
   onHolder: ((pid: number) => void) | undefined;
   readonly #directory: string;
   readonly #ttlMs: number;
@@ -87,7 +86,10 @@ export class WorkerPool {
     for (const worker of this.#workers.values()) worker.kill('SIGKILL');
   }
 
-  /** Resolves, with the time, when the store acknowledges a write begun after `sinceMs`. */
+  /**
+   * Waits for the store to acknowledge a write that began after `sinceMs`, and returns when that
+   * happened.
+   */
   acknowledgedSince(sinceMs: number): Promise<number> {
     return new Promise((resolve) => {
       this.#onOutcome = (startedAtMs) => {

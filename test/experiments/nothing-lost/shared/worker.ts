@@ -40,7 +40,10 @@ async function lockAndWrite(client: LockClient): Promise<void> {
   await grant.release();
 }
 
-/** Repeats the batch until it is answered. It creates its key, so a second application would be a conflict. */
+/**
+ * Puts a new key, retrying until it gets a response. The put requires that the key doesn't exist,
+ * so if a retry were applied twice, we'd see a conflict.
+ */
 async function putOne(session: string, round: number): Promise<void> {
   const key = `acked/${name}/${round}`;
   const operations = [
@@ -62,8 +65,8 @@ async function putOne(session: string, round: number): Promise<void> {
 }
 
 /**
- * Repeats `work` until the worker stops. Reports every error that the backend contract does not
- * allow.
+ * Calls `callback` in a loop until the worker stops. Reports every error that the backend contract
+ * doesn't allow.
  */
 async function repeat(work: (round: number) => Promise<void>): Promise<void> {
   for (let round = 0; !stopping; round++) {

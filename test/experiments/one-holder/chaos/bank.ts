@@ -7,7 +7,7 @@ import { STORES, type StoreName } from '#support/stores/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { ACCOUNTS, type Entry, type Transfer } from './messages.ts';
 
-/** All are 0 in a sound bank. */
+/** The kinds of damage that an audit looks for. Every count should be 0. */
 export type Audit = Readonly<
   Record<
     | 'money lost or made'
@@ -20,7 +20,7 @@ export type Audit = Readonly<
 
 export interface Bank {
   readonly url: string;
-  /** The entries that the processes have appended to a list, in no order. */
+  /** Returns the entries that the processes have appended to a list, in no particular order. */
   readList(list: string): Promise<Entry[]>;
   audit(confirmedTransfers: readonly string[]): Promise<Audit>;
 }

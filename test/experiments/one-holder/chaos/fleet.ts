@@ -14,20 +14,25 @@ import { type Command, type Event, type Settings, TTL_MS, type Work } from './me
 
 const PROCESSES = 3;
 const RECOVERY_MS_MAX = 30_000;
-/** So many follow during a pause that some touch the accounts of the paused process. */
+/**
+ * How many transfers to wait for during a pause, so that some touch the paused process's accounts.
+ */
 const TRANSFERS_IN_PAUSE = 10;
 const LOG_LINES_SHOWN = 12;
 
 export interface FleetOptions {
-  /** The path of the program of each process. */
+  /** The path of the program that each worker runs. */
   readonly program: string;
-  /** Adds a process that is paused like the others, but never killed or replaced. It can collect its garbage with `gc()`. */
+  /**
+   * Adds a long-lived process that gets paused like the others, but is never killed or replaced. It
+   * runs with `--expose-gc`.
+   */
   readonly hasVeteran?: boolean;
   readonly onEvent?: (event: Event) => void;
 }
 
 export class Fleet {
-  /** The ids of the confirmed transfers. */
+  /** The IDs of the transfers that workers have confirmed. */
   readonly transfers: string[] = [];
   runs = 0;
   refusals = 0;
@@ -35,7 +40,7 @@ export class Fleet {
   readonly #settings: Settings;
   readonly #options: FleetOptions;
   readonly #random: Random;
-  /** With the time of their last transfer, the oldest process first. */
+  /** The running workers, oldest first, each with the time of its last transfer. */
   readonly #workers = new Map<ChildProcess, number>();
   readonly #veteran: ChildProcess | undefined;
   readonly #log: string[] = [];
@@ -63,7 +68,7 @@ export class Fleet {
     this.#veteran = options.hasVeteran ? this.#launch(['--expose-gc']) : undefined;
   }
 
-  /** The faults of the processes. */
+  /** The faults that we can inject into the workers, by name. */
   get faults(): Faults {
     return {
       'pause in a transfer': () => this.pauseIn('transfer'),
@@ -75,7 +80,7 @@ export class Fleet {
     };
   }
 
-  /** Waits for a run, and for a transfer of every process. Returns the time that this took. */
+  /** Waits for a scheduled run and for a transfer from every worker. Returns how long that took. */
   async waitForProgress(when: string): Promise<number> {
     const sinceMs = performance.now();
     const { runs } = this;
@@ -86,7 +91,7 @@ export class Fleet {
 
   /** Pauses a process just before it writes, until the others have moved on without it. */
   async pauseIn(work: Work): Promise<void> {
-    // Any process may run the next run.
+    // Ask every worker, because we can't tell which one will get the next scheduled run.
     const asked = work === 'run' ? this.#all : [this.#random.pick(this.#all)];
     for (const worker of asked) worker.send({ pauseIn: work } satisfies Command);
     await this.#until(() => asked.some(({ pid }) => isStopped(pid!)), `a pause in a ${work}`);
@@ -116,13 +121,16 @@ export class Fleet {
     this.#replenish();
   }
 
-  /** For a directory, this is also the restart of the backend. */
+  /**
+   * Kills and replaces the workers all at once. On the directory backend, this restarts the backend
+   * too.
+   */
   async #killAll(): Promise<void> {
     await Promise.all(this.#mortals.map((worker) => this.#end(worker, 'SIGKILL')));
     this.#replenish();
   }
 
-  /** Replaces the processes one by one. Each drains its work. */
+  /** Replaces the workers one at a time, letting each shut down gracefully. */
   async #deploy(): Promise<void> {
     for (const worker of this.#mortals) {
       await this.#end(worker, 'SIGTERM');
@@ -148,7 +156,8 @@ export class Fleet {
   }
 
   #launch(execArgv: string[]): ChildProcess {
-    // Not an argument, because the URL may contain a password.
+    // Pass the settings in the environment rather than as an argument, because the URL may contain
+    // a password.
     const env = { ...process.env, CHAOS_SETTINGS: JSON.stringify(this.#settings) };
     const worker = fork(bundled(this.#options.program), { env, execArgv });
     this.#context.cleanup(() => worker.kill('SIGKILL'));

@@ -12,11 +12,14 @@ export interface Settings {
   readonly releaseInBackground: boolean;
   readonly isGuarded: boolean;
   readonly guardOptions?: { readonly markRetention: number; readonly retention: number };
-  /** For the control of `soak`: the process never releases the locks of its orders. */
+  /** Makes the process leak the locks on its orders, for the control in `prove soak`. */
   readonly forgetsToRelease?: boolean;
 }
 
-/** The bank has the notes `account/NUMBER` with a balance, `run/…` with a second, and `transfer/…` with this as JSON. */
+/**
+ * A transfer, which the bank stores as JSON in a `transfer/…` row. The bank also has balances in
+ * `account/NUMBER` rows, and the time of each scheduled run in a `run/…` row.
+ */
 export interface Transfer {
   readonly id: string;
   readonly source: number;
@@ -24,12 +27,12 @@ export interface Transfer {
   readonly amount: number;
 }
 
-/** What a process appends to another list in the bank. No list may have an entry twice. */
+/** An entry in one of the bank's other lists. No list may contain the same entry twice. */
 export type Entry = number | string;
 
 export type Work = 'transfer' | 'run';
 
-/** The process stops itself before the next write of this work. */
+/** Tells a worker to pause itself just before the write in its next transfer or scheduled run. */
 export interface Command {
   readonly pauseIn?: Work;
 }

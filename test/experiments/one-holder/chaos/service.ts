@@ -23,7 +23,7 @@ import {
   type Work,
 } from './messages.ts';
 
-/** What a holder must expect after a pause or an outage. */
+/** The error codes that a lock holder should expect after a pause or an outage. */
 const EXPECTED_CODES: readonly string[] = [
   'stale-token',
   'lock-lost',
@@ -52,7 +52,8 @@ export const locks = await connect(backendUrl, {
   log: (_level, message) => report({ type: 'log', message }),
 });
 export const holdfast = isGuarded ? await bank.guard({ locks, ...guardOptions }) : undefined;
-// The faults target the lock backend, which `holdfast.schedule` doesn't use.
+// Use `locks.schedule`, because the faults target the lock backend, which `holdfast.schedule`
+// doesn't use.
 locks.schedule('each-second', '* * * * * *', (run) => {
   const record = (tx: unknown) => recordRun(tx, run);
   return holdfast
@@ -60,7 +61,7 @@ locks.schedule('each-second', '* * * * * *', (run) => {
     : bank.transaction(record);
 });
 
-/** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
+/** Makes transfers in a loop until SIGTERM, and runs each of `otherTasks` in its own loop. */
 export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {
   await Promise.all([transfer, ...otherTasks].map(repeat));
   await locks.close({ drain: '10s' });
@@ -80,7 +81,8 @@ async function transfer(): Promise<void> {
   const target = (source + randomInt(1, ACCOUNTS)) % ACCOUNTS;
   const [id, amount] = [randomUUID(), randomInt(1, 100)];
   const work = async (grant: Grant): Promise<void> => {
-    // In this order, the transactions of the control cannot deadlock.
+    // Always write the accounts in the same order, so that the control's transactions can't
+    // deadlock.
     const accounts = [source, target].sort();
     const balances = new Map<number, number>();
     await bank.transaction(async (tx) => {
@@ -97,7 +99,8 @@ async function transfer(): Promise<void> {
       }
       await append(tx, 'transfer', { id, source, target, amount });
     };
-    // The text does not know that its grant is lost, so the database alone must refuse it.
+    // A serialized grant can't tell that the lock was lost, so only the database can reject the
+    // write.
     const text = String(grant);
     grant.ensureHeld();
     pauseIfAsked('transfer');
@@ -131,7 +134,7 @@ async function recordRun(tx: unknown, { scheduledAt }: ScheduledRun): Promise<vo
   report({ type: 'run' });
 }
 
-/** Each write gets a new name, so that a doubled one shows. */
+/** Appends to a list under a random key, so that a duplicate write shows up as a second row. */
 export async function append(tx: unknown, list: string, value: Transfer | Entry): Promise<void> {
   await bank.write(tx, `${list}/${randomUUID()}`, JSON.stringify(value));
 }

@@ -9,7 +9,7 @@ import type { Network } from '#support/servers/network.ts';
 
 interface Holders {
   readonly hosts: Set<number>;
-  /** How often a second host got the address, and for how long there were two. */
+  /** How many times two hosts held the address at once, and for how long in total. */
   shared: number;
   sharedMs: number;
   sharedSinceMs: number;
@@ -37,12 +37,12 @@ export class AddressLog {
     return log;
   }
 
-  /** The hosts that have the address now. */
+  /** Returns the hosts that currently hold the address. */
   holders(address: string): readonly number[] {
     return [...this.#of(address).hosts];
   }
 
-  /** How often two hosts had the address at the same time. */
+  /** Returns how many times two hosts held the address at once. */
   shared(address: string): number {
     return this.#of(address).shared;
   }
@@ -65,7 +65,10 @@ export class AddressLog {
     return holders;
   }
 
-  /** `[2026-12-24T12:00:00.123456] [nsid 0]Deleted 2: eth0    inet 10.0.0.1/24 …` */
+  /**
+   * Records one line from `ip monitor`, such as:
+   * `[2026-12-24T12:00:00.123456] [nsid 0]Deleted 2: eth0    inet 10.0.0.1/24 …`
+   */
   #record(line: string): void {
     const [, time = '', id = '', deleted, address = ''] =
       /^\[(\S+)\] \[nsid (\d+)\](Deleted )?.* inet (\S+)\//.exec(line) ?? [];

@@ -18,7 +18,7 @@ export class GatewayClient {
 
   private constructor(hosts: readonly string[], addresses: readonly string[]) {
     this.#hosts = hosts;
-    // The hosts refuse these packets.
+    // Ignore errors, because nothing listens on the port that we send to.
     this.#socket.on('error', () => {});
     this.#timer = setInterval(() => {
       for (const address of addresses) this.#socket.send('', DISCARD_PORT, address, () => {});
@@ -33,7 +33,9 @@ export class GatewayClient {
     return new GatewayClient(await Promise.all(hosts), addresses);
   }
 
-  /** The host that gets the packets to this address; -1 if it is not known. */
+  /**
+   * Returns the host that receives our packets for this address, or -1 if the ARP table has none.
+   */
   async gateway(address: string): Promise<number> {
     const { stdout } = await run('ip', ['-o', 'neighbor', 'show', 'to', address]);
     return this.#hosts.findIndex((one) => stdout.includes(one));

@@ -16,7 +16,7 @@ export const ROUTERS: readonly number[] = [0, 1];
 export interface Gateway {
   readonly address: string;
   start(router: number): void;
-  /** The processes of a router that keep the address. */
+  /** Returns the IDs of the processes that manage the address on a router. */
   pids(router: number): readonly number[];
 }
 
@@ -61,7 +61,7 @@ export function keepalivedConfig(
   address: string,
 ): string {
   const [own, peer] = [router, 1 - router].map((host) => network.locations[host]!.address);
-  // A master announces itself every second, and the other one takes over after 3.6 s without an announcement.
+  // The master sends a heartbeat every second, and the backup takes over after 3.6 s without one.
   const instance = `state BACKUP
     interface eth0
     virtual_router_id 51
@@ -77,7 +77,7 @@ export function keepalivedConfig(
   return `vrrp_instance gateway {\n${instance}\n}\n`;
 }
 
-/** The process and its children; none if it has ended. */
+/** Returns the IDs of a process and its children, or an empty list if it has exited. */
 function pidsOf({ pid, exitCode, signalCode }: ChildProcess): readonly number[] {
   if (!pid || exitCode !== null || signalCode !== null) return [];
   const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8');

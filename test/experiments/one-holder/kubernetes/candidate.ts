@@ -36,7 +36,8 @@ await locks.election(name).lead(async (leadership) => {
 });
 
 async function increment(grant: Grant): Promise<void> {
-  // As text, so that the database decides, and not the deadline in this process.
+  // Use the serialized grant, which has no deadline, so that only the database can reject a stale
+  // write.
   const text = String(grant);
   const query = (sql: string, ...values: unknown[]) =>
     holdfast

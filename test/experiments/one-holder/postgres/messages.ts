@@ -1,4 +1,4 @@
-/** The messages between the experiment and its workers. */
+/** The messages between the proof and its workers. */
 export type ToWorker =
   | {
       readonly type: 'phase';
@@ -7,7 +7,7 @@ export type ToWorker =
     }
   | { readonly type: 'stop' }
   | { readonly type: 'end' }
-  /** The values of both registers: the guarded one, and the one that accepts every write. */
+  /** The current values of the guarded register and the unguarded (`open`) one. */
   | { readonly type: 'values'; readonly guarded: number; readonly open: number }
   | { readonly type: 'written'; readonly accepted: boolean };
 
@@ -22,6 +22,6 @@ export type FromWorker =
       readonly guarded: number;
       readonly open: number;
     }
-  /** The backend acknowledged the put of this key, or its outcome is unknown. */
+  /** Reports a put. If it wasn't acknowledged, its outcome is unknown. */
   | { readonly type: 'outcome'; readonly key: string; readonly acknowledged: boolean }
   | { readonly type: 'error'; readonly message: string };

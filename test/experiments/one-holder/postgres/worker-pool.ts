@@ -11,12 +11,12 @@ import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 export interface Tally {
-  /** Writes of the guarded register: accepted, and refused as stale. */
+  /** How many writes the guarded register accepted, and how many it rejected as stale. */
   accepted: number;
   refused: number;
-  /** Writes that were accepted although a newer token had been seen. Must stay 0. */
+  /** How many writes were accepted even though a higher token had been seen. This must stay 0. */
   staleAccepted: number;
-  /** Grants whose token an earlier grant had. Must stay 0. */
+  /** How many grants reused an earlier grant's token. This must stay 0. */
   repeatedTokens: number;
   openWrites: number;
   pauses: number;
@@ -44,7 +44,10 @@ export class WorkerPool {
   #mark = 0;
   /** The highest token seen, tracked independently of the register's own mark. */
   #highestToken = 0;
-  /** If positive, the next holder that reads is paused for this long before it gets the answer. */
+  /**
+   * If this is positive, the next holder that reads is paused for this long before it gets the
+   * values.
+   */
   #pauseNextMs = 0;
 
   /** Updates lost by the guarded register and by the unguarded one. */
@@ -66,7 +69,7 @@ export class WorkerPool {
     await Promise.all(ready);
   }
 
-  /** Starts all workers on the URL. Resolves when all are running. */
+  /** Connects every worker to the backend at `url`, and resolves when they're all running. */
   async phase(url: string, ttlMs: number): Promise<void> {
     const running = this.#workers.map((worker) => nextMessage(worker, 'running'));
     for (const worker of this.#workers) send(worker, { type: 'phase', url, ttlMs });

@@ -43,13 +43,17 @@ async function lockAndWrite(client: LockClient): Promise<void> {
     await request({ type: 'write', token, guarded: guarded + 1, open: unguarded + 1 }, 'written');
     await record(client, grant).finally(() => grant.release());
   } catch (error) {
-    // A lost lock, a timeout and an unavailable database are expected here.
+    // A lost lock, a timeout, or an unavailable database is expected here, so only report other
+    // errors.
     if (!HoldfastError.is(error) || error.code === 'internal')
       send({ type: 'error', message: String(error) });
   }
 }
 
-/** The value of the key says how often the transaction was applied. */
+/**
+ * Increments a new key in a transaction, so that its value shows how many times the transaction was
+ * applied.
+ */
 async function record(client: LockClient, grant: Grant): Promise<void> {
   const key = `acked/${name}/${++round}`;
   try {

@@ -15,7 +15,7 @@ export interface Task {
 
 export interface Count {
   overlaps: number;
-  /** How often the previous holder was of the other kind. */
+  /** How many times the lock passed to this worker from one that uses the other library. */
   changesOfKind: number;
   longestStepMs: number;
 }
@@ -54,7 +54,7 @@ async function run({ kind, changeOver, steps }: Task): Promise<Count> {
       await lock.release();
     }
     count.longestStepMs = Math.max(count.longestStepMs, Date.now() - startMs);
-    // Otherwise redlock takes the lock again before any other process.
+    // Give the other processes a turn, or redlock would take the lock again right away.
     await pause(2);
   }
   return count;

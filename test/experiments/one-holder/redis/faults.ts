@@ -14,9 +14,9 @@ export interface Fault {
   readonly primary: Redis;
   /** Runs before the holders take their locks. */
   prepare?(): void;
-  /** Returns the server that the rivals use after the fault. */
+  /** Injects the fault, and returns the server that the rivals use afterward. */
   cause(): Promise<Redis>;
-  /** Runs after the delayed writes have arrived. */
+  /** Undoes the fault, after the holders' delayed writes have been sent. */
   heal?(): Promise<void>;
 }
 
@@ -62,7 +62,10 @@ export function failover(primary: Redis, replica: Replica, sentinel: Sentinel): 
   return { name: 'Sentinel failover', primary, prepare: () => replica.lag(), cause };
 }
 
-/** The holders stay with the old primary until both primaries have started the same run. */
+/**
+ * Promotes a replica while the old primary keeps running. The holders stay on the old primary until
+ * the same scheduled run has started on both.
+ */
 export function splitBrain(
   primary: Redis,
   replica: Replica,
@@ -94,7 +97,8 @@ export function splitBrain(
 }
 
 async function readLastRunMs({ url }: Redis): Promise<number> {
-  // With more rights than the workers, this client would notice the failover for them.
+  // Log in as a worker. A client that may call `INFO` would detect the failover on the workers'
+  // behalf.
   await using locks = await connect(url.replace('//', `//${LOGIN.username}:${LOGIN.password}@`));
   const [schedule] = await listLockSchedules(locks);
   return schedule?.lastRun?.scheduledAtMs ?? 0;

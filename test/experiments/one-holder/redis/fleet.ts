@@ -49,7 +49,10 @@ export class Fleet implements Disposable {
     for (const { role, child } of this.#workers) if (role === 'holder') child.send(command);
   }
 
-  /** Waits for `count` further events of each worker, or of each with this role. */
+  /**
+   * Waits for `count` more events of this type from each worker, or from each worker with this
+   * role.
+   */
   async waitFor(type: Event['type'], count: number, role?: Role): Promise<void> {
     const waits = this.#workers
       .filter((worker) => !role || worker.role === role)
@@ -62,7 +65,7 @@ export class Fleet implements Disposable {
     await Promise.all(waits);
   }
 
-  /** The events since the last call. */
+  /** Returns the events since the last call. */
   takeEvents(): Event[] {
     return this.#workers.flatMap(({ events }) => events.splice(0));
   }

@@ -5,13 +5,19 @@ export const TTL_MS = 2_000;
 export const SIDES = ['holdfast', 'redlock'] as const;
 export type Side = (typeof SIDES)[number];
 
-/** `value` is read and written back, and `writes` is counted in place. They differ by the lost updates. */
+/**
+ * Workers read `value` and write it back, while SQL increments `writes` atomically. The difference
+ * between them is the number of lost updates.
+ */
 export const TABLES = `
   create table counters (side text primary key, value int default 0, writes int default 0);
   insert into counters values ('holdfast'), ('redlock');
   create table runs (side text, second bigint)`;
 
-/** The login of the workers. Without the right to `INFO`, Holdfast cannot tell one server from another. */
+/**
+ * The workers' Redis login. If it isn't allowed to call `INFO`, Holdfast can't tell one server from
+ * another.
+ */
 export const LOGIN = { username: 'worker', password: 'secret' } as const;
 
 export interface Settings {

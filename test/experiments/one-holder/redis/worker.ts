@@ -18,7 +18,8 @@ const EXPECTED_CODES: readonly string[] = ['stale-token', 'lock-lost', 'unavaila
 
 const { side, redis, databaseUrl, hasInfo }: Settings = JSON.parse(process.argv[2]!);
 const pool = new pg.Pool({ connectionString: databaseUrl });
-// Without the right to INFO, the ready check of ioredis prints a warning at each connection.
+// Skip ioredis's ready check if we can't call INFO, because it would print a warning on every
+// connection.
 const client = new Redis({ ...redis, ...LOGIN, enableReadyCheck: hasInfo }).on('error', () => {});
 let delivery: PromiseWithResolvers<void> | undefined;
 process.on('message', (command: Command) => {
@@ -38,7 +39,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
   const locks = await connect(client, { ttl: TTL_MS, log: () => {} });
   assert.equal(locks.backend.properties.warning === undefined, hasInfo);
   const holdfast = await createHoldfast(pool, { locks });
-  // The faults target Redis, which `holdfast.schedule` doesn't use.
+  // Use `locks.schedule`, because the faults target Redis, which `holdfast.schedule` doesn't use.
   locks.schedule('runs', '* * * * * *', (run) =>
     holdfast.withIdempotencyKey(
       run.id,
@@ -50,7 +51,8 @@ async function startHoldfast(): Promise<() => Promise<void>> {
   );
   const work = async (grant: Grant): Promise<void> => {
     report({ type: 'granted', token: grant.token, backendId: grant.backendId });
-    // The text does not know that its grant is lost, so the database alone must refuse it.
+    // A serialized grant can't tell that the lock was lost, so only the database can reject the
+    // write.
     const text = String(grant);
     await holdfast.fence(grant);
     await increment(grant.signal, (values) =>
@@ -68,7 +70,7 @@ function startRedlock(): () => Promise<void> {
   };
   const redlock = new realRedlock.default([client], settings);
   const run = async (second: number): Promise<void> => {
-    // The lock is never released, so that a later process skips the run.
+    // Never release this lock, so that a process that gets here later skips the run.
     await redlock.acquire([`run:${second}`], 60_000, { retryCount: 0 });
     await pool.query(RUN, [side, second]);
   };

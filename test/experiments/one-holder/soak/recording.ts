@@ -31,13 +31,16 @@ export class Recording {
     samples.push({ atMs: performance.now(), value });
   }
 
-  /** The last sample as a multiple of the first. */
+  /** Returns the last sample divided by the first. */
   factor(figure: Figure): number {
     const samples = this.#samples.get(figure);
     return samples ? samples.at(-1)!.value / samples[0]!.value : 1;
   }
 
-  /** Returns `NaN` if there are no samples, so any threshold check fails. */
+  /**
+   * Averages the samples in a period. Returns `NaN` if there are none, so that any threshold check
+   * fails.
+   */
   mean(figure: Figure, { fromMs, toMs }: Period): number {
     const samples = (this.#samples.get(figure) ?? []).filter(
       ({ atMs }) => atMs >= fromMs && atMs < toMs,
@@ -45,7 +48,7 @@ export class Recording {
     return samples.reduce((sum, { value }) => sum + value, 0) / samples.length;
   }
 
-  /** Samples the servers and the rate until `signal` aborts. */
+  /** Samples the servers' sizes and the transfer rate until `signal` aborts. */
   async follow(
     source: { readonly backendUrl: string; readonly bankUrl: string; countTransfers(): number },
     signal: AbortSignal,
@@ -53,7 +56,7 @@ export class Recording {
     while (!signal.aborted) {
       const [sinceMs, before] = [performance.now(), source.countTransfers()];
       await pause(SAMPLE_EVERY_MS);
-      // A server that is restarting gives no sample.
+      // Skip the sample if the server is restarting.
       const backend = await measureBackend(source.backendUrl).catch(() => undefined);
       if (backend) {
         this.add('backend, kB', backend.bytes / 1_000);

@@ -4,9 +4,9 @@ import pg from 'pg';
 
 export interface Size {
   readonly bytes: number;
-  /** Rows of tables, or fields of hashes and members of sorted sets. */
+  /** The number of rows in PostgreSQL, or of hash fields and sorted set members in Redis. */
   readonly entries: number;
-  /** Without the connection that asks. */
+  /** The number of client connections, not counting our own. */
   readonly connections: number;
 }
 
@@ -14,7 +14,9 @@ export function measureBackend(url: string): Promise<Size> {
   return url.startsWith('postgres:') ? measureSchema(url, 'holdfast') : measureRedis(url);
 }
 
-/** Measures file sizes, so the result includes indexes and dead rows. */
+/**
+ * Measures a schema. Its size comes from the files on disk, so it includes indexes and dead rows.
+ */
 export async function measureSchema(url: string, schema: string): Promise<Size> {
   const client = await connectPostgres(url);
   const ask = async (sql: string): Promise<number> => Number((await client.query(sql)).rows[0].n);
@@ -24,7 +26,8 @@ export async function measureSchema(url: string, schema: string): Promise<Size> 
        where relkind = 'r' and relnamespace = $1::regnamespace`,
       [schema],
     );
-    // The backend's `stripe` is a hash table, whose 16,384 rows fill slowly. It counts only among the bytes.
+    // Don't count the rows in `stripe`, which fills slowly up to a fixed 16,384 rows and would look
+    // like a leak. Its bytes still count.
     const counts = tables
       .filter(({ name }) => !name.endsWith('.stripe'))
       .map(({ name }) => `(select count(*) from ${name})`);

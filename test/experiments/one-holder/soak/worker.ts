@@ -20,9 +20,15 @@ import {
   stopSignal,
 } from '../chaos/service.ts';
 
-/** All processes find the same order within this time, and compete for it. */
+/**
+ * How often a new order appears. Its number comes from the clock, so all processes compete for the
+ * same one.
+ */
 const ORDER_EVERY_MS = 100;
-/** A leader resigns after so many entries, because `markRetention` must be longer than any hold. */
+/**
+ * A leader resigns after this many entries, because no lock may be held for longer than
+ * `markRetention`.
+ */
 const ENTRIES_PER_TERM = 30;
 const PAGES = 10;
 const HEAP_EVERY_MS = 1_000;
@@ -79,17 +85,22 @@ async function fulfilOrder(): Promise<void> {
 }
 
 async function takeAndForget(): Promise<void> {
-  // With the usual TTL, a busy moment could free all these locks.
+  // Use a long TTL. With the usual one, a brief stall could free all the locks that we mean to
+  // leak.
   const take = () => locks.acquire(`orders/${randomUUID()}`, { ttl: '1m' });
   await Promise.all(Array.from({ length: 100 }, take));
 }
 
-/** The leader reads the last number once, and counts on in memory. So two leaders would write a number twice. */
+/**
+ * Appends consecutive numbers while it's the leader. It only reads the last number once, so two
+ * leaders at once would write duplicates.
+ */
 async function leadRelay(): Promise<void> {
   const lead = async (leadership: Grant): Promise<void> => {
     const last = await readNumber('last relayed');
     for (let number = last + 1; number <= last + ENTRIES_PER_TERM; number++) {
-      // The text does not know that its grant is lost, so the database alone must refuse it.
+      // A serialized grant can't tell that the lock was lost, so only the database can reject the
+      // write.
       await guard.withFence(
         String(leadership),
         async (tx) => {
@@ -109,13 +120,14 @@ async function leadRelay(): Promise<void> {
 async function runImport(): Promise<void> {
   const number = (await readNumber('last imported')) + 1;
   await imports.enqueueAndWait(number, { id: `${number}`, signal: stopSignal });
-  // A job that is done has all its pages, whichever processes have worked on it.
+  // A completed job must have stored all its pages, no matter which processes ran it.
   for (let page = 0; page < PAGES; page++) confirm('imports', number * PAGES + page);
   await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
 }
 
 /**
- * The bank and the lock backend are separate databases, so only these calls take transaction locks.
+ * Takes a transaction lock in the lock backend's own database. The other tasks can't, because the
+ * bank is a separate database.
  */
 async function lockInTransaction(): Promise<void> {
   await guardOfBackend?.withLock(`carts/${randomUUID()}`, () => pause(1));

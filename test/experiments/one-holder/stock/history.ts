@@ -22,19 +22,21 @@ const RECOVERY_MS = 3_600_000;
 
 export interface HistoryOptions extends Pick<Setup, 'faults'> {
   readonly seed: number;
-  /** False: the box office does not check the tokens. */
+  /** False for the control, in which the box office doesn't check fencing tokens. */
   readonly fenced: boolean;
 }
 
 export interface HistoryResult {
-  /** The seats that were sold more often than they exist, at the worst moment. */
+  /** The largest number of seats that were ever sold beyond the venue's capacity. */
   readonly oversold: number;
-  /** The seats that are neither sold nor free at the end. Less than 0 if there are more than in the beginning. */
+  /**
+   * How many seats are neither sold nor available at the end. It's negative if seats were created.
+   */
   readonly missing: number;
-  /** False if a call did not end after the faults. */
+  /** False if a call was still hanging after the faults stopped. */
   readonly finished: boolean;
   readonly sales: number;
-  /** The sales of shares that had been taken back. */
+  /** How many sales were rejected because their share had been reclaimed. */
   readonly refused: number;
   readonly reclaimed: number;
 }
@@ -76,7 +78,7 @@ interface RecordedShare {
   readonly sales: Map<string, number>;
 }
 
-/** Records each sale once. The mark of a share and its sales change in one step. */
+/** Records each sale once. It checks a share's token and records the sale in one atomic step. */
 class BoxOffice {
   readonly #seats: number;
   readonly #fenced: boolean;
@@ -91,7 +93,10 @@ class BoxOffice {
     this.#fenced = fenced;
   }
 
-  /** Returns false if the token of the share is stale. A returned ticket has a negative amount. */
+  /**
+   * Records a sale, or a refund if `amount` is negative. Returns false if the share's token is
+   * stale.
+   */
   record(share: Share, sale: string, amount: number): boolean {
     const recorded = this.#admit(share);
     if (!recorded) {
@@ -122,7 +127,7 @@ class BoxOffice {
   }
 }
 
-/** Takes shares back without knowing whether their kiosks live. */
+/** Reclaims shares at random, without knowing whether their kiosks are still alive. */
 class Operator {
   readonly stock: Stock;
   readonly #process: SimulatedProcess;
@@ -146,7 +151,7 @@ class Operator {
     }
   }
 
-  /** Returns the number of free seats when there are no shares left. */
+  /** Reclaims every share, and returns the number of available seats. */
   async reclaimAll(): Promise<number> {
     for (;;) {
       const { free, shares } = await this.stock.inspect();
@@ -172,7 +177,7 @@ class Kiosk {
   readonly #stock: Stock;
   readonly #random: Random;
   #share: Share | undefined;
-  /** On the disk of the kiosk: the number of seats that it has sold under its share. */
+  /** How many seats the kiosk has sold from its share. It's "on disk," so it survives a restart. */
   #journal = 0;
   #open: Promise<boolean>[] = [];
   #lastSale = 0;
@@ -210,7 +215,7 @@ class Kiosk {
     else if (dice < 0.8) await this.#takeTicketBack(share);
     else if (dice < 0.87) await this.#release();
     else if (dice < 0.94) this.#share = Share.resume(String(share), { used: this.#journal });
-    // The kiosk has lost its disk.
+    // The kiosk loses its disk, and with it the share.
     else this.#share = undefined;
   }
 
@@ -221,7 +226,7 @@ class Kiosk {
   }
 
   async #takeTicketBack(share: Share): Promise<void> {
-    // The box office must know the sale before its ticket comes back.
+    // Wait for pending sales, because the box office has to know about a sale before it's refunded.
     await Promise.all(this.#open);
     if (this.#journal === 0 || !(await this.#send(share, -1))) return;
     this.#journal--;
@@ -231,7 +236,7 @@ class Kiosk {
   async #release(): Promise<void> {
     const share = this.#share;
     await Promise.all(this.#open.splice(0));
-    // The share was lost in the meantime, or a restart replaced it.
+    // Do nothing if the share was lost while we waited, or if a restart replaced it.
     if (!share || share !== this.#share) return;
     while (true) {
       const isOver = await attempt(() => this.#stock.release(share));
@@ -239,7 +244,10 @@ class Kiosk {
     }
   }
 
-  /** Sends a sale to the box office. It arrives once or twice, and possibly long after the kiosk was lost. */
+  /**
+   * Sends a sale to the box office. It arrives once or twice, possibly long after the kiosk is
+   * gone.
+   */
   #send(share: Share, amount: number): Promise<boolean> {
     const sale = `${this.#process.name}-${++this.#lastSale}`;
     const { clock } = this.#world;
@@ -258,11 +266,13 @@ class Kiosk {
 const EXPECTED: readonly ErrorCode[] = [
   ...(['unavailable', 'deadline-exceeded', 'session-lost'] as const),
   ...(['lock-lost', 'stale-token', 'not-acquired'] as const),
-  // The time limit of a call has ended in the pause after a conflict.
+  // A call fails with `conflict` if it times out during the backoff after a conflict.
   'conflict',
 ];
 
-/** Returns false after an error that a program has to expect while the network is faulty. */
+/**
+ * Runs the callback, and returns false if it throws an error that's expected on a faulty network.
+ */
 async function attempt(work: () => Promise<unknown>): Promise<boolean> {
   try {
     await work();

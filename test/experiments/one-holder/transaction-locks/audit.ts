@@ -17,7 +17,7 @@ export const WAYS = [
   'readers',
 ] as const;
 
-/** What a job must expect after a pause, or while the database is down. */
+/** The error codes that a job should expect after a pause, or while the database is down. */
 const EXPECTED_CODES: readonly string[] = [
   'stale-token',
   'lock-lost',
@@ -26,7 +26,7 @@ const EXPECTED_CODES: readonly string[] = [
   'killed',
 ];
 
-/** How an acknowledged job has held each of its names. */
+/** Describes how a successful job held each of its locks. */
 export function listWays(run: Run): (typeof WAYS)[number][] {
   return holdsOf(run).map(({ isTransactionLock }, i) => {
     if (run.job.kind !== 'withLock')
@@ -36,7 +36,7 @@ export function listWays(run: Run): (typeof WAYS)[number][] {
   });
 }
 
-/** Each count must be 0. */
+/** Counts each kind of safety violation. Every count must be 0. */
 export function findViolations(runs: readonly Run[], entries: readonly Entry[]) {
   const rows = new Map(runs.map(({ id }) => [id, 0]));
   const own = entries.filter(({ job }) => rows.has(job));
@@ -66,7 +66,9 @@ function holdsOf({ result }: Run): readonly Hold[] {
   return result?.outcome === 'acknowledged' ? result.holds : [];
 }
 
-/** Counts the holds that begin before an earlier one of their name has ended, unless both are of readers. */
+/**
+ * Counts how often a lock was acquired while someone else still held it, unless both were readers.
+ */
 function countOverlaps(runs: readonly Run[]): number {
   const holds = runs
     .flatMap((run) =>

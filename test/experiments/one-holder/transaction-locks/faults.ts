@@ -9,9 +9,9 @@ import { query, type World } from './world.ts';
 
 interface Scene {
   readonly load: Load;
-  /** One on each route. */
+  /** The workers to pause or kill. One connects directly, and the other through PgBouncer. */
   readonly victims: readonly Worker[];
-  /** Resolves at the moment at which the fault is to strike. */
+  /** Resolves when it's time to inject the fault. */
   aim(): Promise<void>;
 }
 
@@ -24,7 +24,10 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   failover: failOver,
 };
 
-/** The victims take turns. So each has a transaction lock. */
+/**
+ * The holders to catch with a fault. They alternate between the two victims, so the first two give
+ * each victim a transaction lock.
+ */
 const HOLDERS: readonly Omit<Job, 'names' | 'delay'>[] = [
   { kind: 'withLock', isolation: 'read committed' },
   { kind: 'withLock', isolation: 'read committed' },
@@ -34,7 +37,10 @@ const HOLDERS: readonly Omit<Job, 'names' | 'delay'>[] = [
 ];
 const TRIES_MAX = 200;
 
-/** Lets the victims hold all names, each in another way, and keeps them at their gates. */
+/**
+ * Has the victims take every lock, each in a different way, and leaves their jobs waiting after
+ * their first read.
+ */
 export async function catchHolders({ fleet }: World, victims: readonly Worker[]): Promise<Run[]> {
   const caught: Run[] = [];
   for (let tries = 0; caught.length < HOLDERS.length; tries++) {

@@ -21,18 +21,18 @@ export interface Run {
   readonly id: number;
   readonly job: Job;
   readonly worker: Worker;
-  /** Set when the job has reached its gate. */
+  /** Set once the job has made its first read and is waiting for permission to continue. */
   gate?: { readonly isTransactionLock: boolean };
   result?: Result;
 }
 
 export class Fleet {
-  /** In the order of their start. The id of a run is its index. */
+  /** Every job that was started, in order. A run's ID is its index. */
   readonly runs: Run[] = [];
   readonly #context: Context;
   readonly #urls: Readonly<Record<Route, readonly [backend: string, data: string]>>;
   readonly #listeners = new Map<Run, () => void>();
-  /** The processes that must be alive. */
+  /** The processes that we haven't killed, so they should still be alive. */
   readonly #children = new Set<ChildProcess>();
 
   constructor(context: Context, urls: Readonly<Record<Route, readonly [string, string]>>) {
@@ -53,14 +53,14 @@ export class Fleet {
     return run;
   }
 
-  /** Starts a job, and waits until it has reached its gate or failed. */
+  /** Starts a job, and waits until it fails or stops at its gate, right after its first read. */
   async startUntilGate(worker: Worker, job: Omit<Job, 'delay'>): Promise<Run> {
     const run = this.start(worker, { ...job, delay: 'gate' });
     await this.until(() => Boolean(run.gate ?? run.result), `a holder of ${job.names}`);
     return run;
   }
 
-  /** Lets a job pass its gate, and waits for its end. */
+  /** Lets a job continue past its gate, and waits for its result. */
   async finish(run: Run): Promise<Result> {
     await this.until(() => Boolean(run.gate ?? run.result), `the gate of job ${run.id}`);
     if (!run.result) send(run.worker, { type: 'proceed', id: run.id });
@@ -68,7 +68,7 @@ export class Fleet {
     return run.result!;
   }
 
-  /** Kills the process of a worker, and starts another one. */
+  /** Kills a worker's process, and starts a replacement. */
   async replace(worker: Worker): Promise<void> {
     const { child } = worker;
     this.#children.delete(child);

@@ -6,7 +6,9 @@ import type { Run, Worker } from './fleet.ts';
 import { ISOLATIONS, type Job } from './messages.ts';
 import type { World } from './world.ts';
 
-/** Jobs take two names in this order, so that they cannot deadlock. */
+/**
+ * The lock names. A job that takes two of them does so in this order, so that jobs can't deadlock.
+ */
 export const NAMES = ['a', 'b', 'c', 'd', 'e'] as const;
 const DELAY_MS_MAX = 10;
 
@@ -29,13 +31,16 @@ export class Load {
     for (const worker of [...workers, ...workers]) void this.#loop(worker);
   }
 
-  /** Each job must end. */
+  /** Stops starting jobs, and throws if a running job doesn't finish. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     await this.#world.fleet.until(() => this.#loops === 0, 'the last jobs');
   }
 
-  /** Waits until new jobs have written each name, and each worker has committed a transaction lock and a lease. */
+  /**
+   * Waits until new jobs have written under every lock, and each worker has committed with both a
+   * transaction lock and a lease.
+   */
   async waitForProgress(when: string, workers = this.#world.workers): Promise<void> {
     const { fleet } = this.#world;
     const first = fleet.runs.length;
@@ -54,7 +59,8 @@ export class Load {
     while (!this.#isStopping) {
       const sinceMs = performance.now();
       await new Promise<void>((resolve) => this.#world.fleet.start(worker, this.#pick(), resolve));
-      // A transaction lock needs an empty queue, so the rest grows with the job on a slow machine.
+      // A transaction lock is only used when nobody is queued, so leave gaps between jobs. On a
+      // slow machine, jobs take longer and need longer gaps.
       await pause(this.#random.next() * Math.min(10 + 2 * (performance.now() - sinceMs), 200));
     }
     this.#loops--;
@@ -64,7 +70,8 @@ export class Load {
     const random = this.#random;
     const [name, other] = [random.pick(NAMES), random.pick(NAMES)];
     const delay = random.next() * DELAY_MS_MAX;
-    // Only at "read committed" can a transaction hold a name by itself, or take a second one.
+    // Favor "read committed", the only level at which a transaction can be its own lock or take a
+    // second one.
     if (random.next() < 0.45) {
       const names = name < other ? ([name, other] as const) : ([name] as const);
       return { kind: 'withLock', names, isolation: 'read committed', delay };

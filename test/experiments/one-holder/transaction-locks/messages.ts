@@ -5,15 +5,19 @@ export const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] 
 
 export interface Job {
   /**
-   * `withLock` reads and writes in one transaction, and a second name joins that. `lease` reads in one transaction,
-   * and writes in a later one. `reader` reads in two transactions.
+   * What the job does:
+   *
+   * - `withLock` reads and writes in one transaction. If it has a second lock, that lock joins the
+   *   same transaction.
+   * - `lease` reads in one transaction, and writes in a later one.
+   * - `reader` reads twice, in separate transactions.
    */
   readonly kind: 'withLock' | 'lease' | 'reader';
   readonly names: readonly [string] | readonly [string, string];
   readonly isolation: (typeof ISOLATIONS)[number];
   /**
-   * Passes a serialized grant, which can't tell that its lock was lost, so only the database can
-   * reject it.
+   * If true, the job passes a serialized grant, which can't tell that its lock was lost, so only
+   * the database can reject it.
    */
   readonly showsText?: boolean;
   /**
@@ -22,7 +26,10 @@ export interface Job {
   readonly delay: number | 'gate';
 }
 
-/** A time in which a job has held a name. All processes of a machine share the monotonic clock. */
+/**
+ * A period during which a job held a lock. The times are comparable across processes, because they
+ * share the machine's monotonic clock.
+ */
 export interface Hold {
   readonly name: string;
   readonly isTransactionLock: boolean;
@@ -34,7 +41,7 @@ export type Result =
   | {
       readonly outcome: 'acknowledged';
       readonly holds: readonly Hold[];
-      /** The two reads of a reader differ. */
+      /** True if a reader's two reads returned different values. */
       readonly hasSeenChange?: boolean;
     }
   | { readonly outcome: 'rejected' | 'unknown'; readonly code: string; readonly message: string };

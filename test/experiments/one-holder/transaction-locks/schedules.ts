@@ -16,12 +16,12 @@ interface Case {
   readonly transactionHolder: Worker;
 }
 
-/** The replacement of a piece of an SQL function. */
+/** A text replacement in one of the installed SQL functions. */
 type Edit = readonly [routine: string, piece: string, replacement: string];
 
 export interface Schedule {
   run(world: World, cases: readonly Case[]): Promise<void>;
-  /** Removes the part that prevents the harm. */
+  /** The control's edits, which remove the check that this interleaving depends on. */
   readonly edits: readonly Edit[];
   readonly harm: 'holders that overlap' | 'updates lost';
 }
@@ -61,10 +61,13 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
   },
 };
 
-/** Long enough for several polls of a waiting lock request. */
+/** Long enough for a waiting lock request to poll several times. */
 const POLLS_MS = 300;
 
-/** Returns the number of cases, and their runs. */
+/**
+ * Runs an interleaving on each route and isolation level. Returns the number of cases, and the jobs
+ * that ran.
+ */
 export async function runSchedule(world: World, { run }: Schedule): Promise<[number, Run[]]> {
   const { fleet, workers } = world;
   const first = fleet.runs.length;
@@ -79,7 +82,7 @@ export async function runSchedule(world: World, { run }: Schedule): Promise<[num
   return [cases.length, fleet.runs.slice(first)];
 }
 
-/** Runs `work` while the functions in the database are edited. */
+/** Edits the database's SQL functions, runs the callback, and then restores them. */
 export async function withEdits<T>(
   world: World,
   edits: readonly Edit[],
@@ -100,7 +103,7 @@ export async function withEdits<T>(
   return result;
 }
 
-/** A lease is requested while a healthy transaction holds the name. */
+/** Requests a lease while a healthy transaction holds the same lock. */
 async function requestDuringTransaction(world: World, cases: readonly Case[]): Promise<void> {
   const { fleet } = world;
   const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
@@ -108,8 +111,8 @@ async function requestDuringTransaction(world: World, cases: readonly Case[]): P
     fleet.start(leaseHolder, { ...lease, delay: 'gate' }),
   );
   const names = cases.map(({ lease }) => `'${lease.names[0]}'`);
-  // A lock request waits in the queue, while a holder that was granted the lock too early waits in
-  // `withFence`.
+  // Wait until each lease is blocked. Normally it waits in the queue, but in the control it's
+  // granted too early and waits in `withFence` instead.
   const waiters = `select from holdfast.lock_request where name in (${names}) and state = 'waiting'
     union all select from pg_locks where locktype = 'advisory' and not granted`;
   await fleet.until(
@@ -122,7 +125,10 @@ async function requestDuringTransaction(world: World, cases: readonly Case[]): P
   );
 }
 
-/** A lease holder reads, and is paused past its TTL. A transaction, which raises no mark, writes before it resumes. */
+/**
+ * Pauses a lease holder past its TTL, after its read. Meanwhile, another process writes under a
+ * transaction lock, which doesn't advance the high-water mark.
+ */
 async function writeAfterTransaction(world: World, cases: readonly Case[]): Promise<void> {
   const { fleet, server } = world;
   const leases = await Promise.all(

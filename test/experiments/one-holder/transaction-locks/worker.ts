@@ -77,7 +77,7 @@ async function runUnderLease(id: number, job: Job): Promise<Result> {
   try {
     const { number } = await enter((tx) => read(tx, name));
     await delay(id, job, false);
-    // If the database admits the grant once more, it has held the name until now.
+    // If the database accepts the grant again below, we know that we held the lock until now.
     const holds = [{ name, isTransactionLock: false, fromMs, toMs: nowMs() }];
     if (isReader) {
       const later = await enter((tx) => read(tx, name));
@@ -102,8 +102,8 @@ async function delay(id: number, job: Job, isTransactionLock: boolean): Promise<
 }
 
 /**
- * When one of the callback's own statements fails, the error comes from the driver and the
- * transaction is rolled back.
+ * Converts an error to a result. A driver's error counts as `rejected`, because it means that one
+ * of the callback's statements failed and the transaction rolled back.
  */
 function describeFailure(error: Error & { readonly code?: string }): Result {
   const { message } = error;

@@ -11,7 +11,7 @@ export interface World {
   readonly fleet: Fleet;
   /** Two workers per route. Adjacent workers use different routes. */
   readonly workers: readonly Worker[];
-  /** The address of the present primary. */
+  /** Forwards connections to the current primary. */
   readonly proxy: TcpProxy;
   server: Postgres;
 }

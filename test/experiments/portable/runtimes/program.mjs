@@ -31,9 +31,12 @@ async function tryPostgres(url) {
   }).finally(() => sql.end());
 }
 
-/** Two holders write in turn. Then the first one writes again: through the guard, and as the control without it. */
+/**
+ * Two holders write in turn, and then the first one makes a stale write. It tries through the guard
+ * first, and then without it as the control.
+ */
 async function writeLate(locks, guard, { write, read, unguarded }) {
-  // As text, the grant does not learn of its end, so only the resource can refuse it.
+  // A serialized grant can't tell that its lock was released, so only the resource can reject it.
   const stale = await locks.withLock('seat', async (grant) => {
     await guard.withFence(grant, (handle) => write(handle, 'first'));
     return String(grant);

@@ -8,7 +8,7 @@ import { LIBRARY } from '../../../../scripts/workspaces.mjs';
 import { followTutorial } from '../../as-documented/tutorials/reader.ts';
 import { WINE, type Wine } from './wine.ts';
 
-/** Resolves with the first output that differs from the page, or with undefined. */
+/** Runs the tutorial, and returns the first output that differs from the page, if any. */
 export function followUnderWine(wine: Wine, page: string): Promise<string | undefined> {
   const folder = mkdtempSync(join(wine.drive, 'tutorial-'));
   const bin = join(folder, 'node_modules/.bin');

@@ -19,12 +19,12 @@ const NODE = resolve('.cache/node-for-windows');
 const PROGRAM_MS_MAX = 180_000;
 
 export interface Wine {
-  /** The folder that is `C:\`. */
+  /** The Linux folder that Wine uses as `C:\`. */
   readonly drive: string;
   readonly env: NodeJS.ProcessEnv;
-  /** The arguments of `WINE` that precede a Windows command. */
+  /** The arguments to pass to `WINE` before a Windows command. */
   readonly launcher: readonly string[];
-  /** Runs Node.js. Resolves with undefined, or with the error output. */
+  /** Runs Node.js for Windows, and returns its error output if it fails. */
   node(cwd: string, ...args: string[]): Promise<string | undefined>;
 }
 
@@ -32,7 +32,8 @@ export function startWine({ scratch, cleanup }: Context): Wine {
   installNode();
   const prefix = join(scratch, 'wine');
   const drive = join(prefix, 'drive_c');
-  // The variables of `npm run` would give the npm for Windows the paths of Linux.
+  // Don't inherit our environment, because the variables from `npm run` would give Linux paths to
+  // the Windows npm.
   const env = {
     PATH: process.env.PATH,
     HOME: scratch,
@@ -46,9 +47,10 @@ export function startWine({ scratch, cleanup }: Context): Wine {
   };
   const quietly = { env, stdio: 'ignore', timeout: PROGRAM_MS_MAX } as const;
   mkdirSync(prefix);
-  // Otherwise Wine's services would start again with a later program, and keep its pipes open.
+  // Keep Wine's services running. Otherwise, a later program would restart them, and they'd keep
+  // its pipes open.
   execFileSync(SERVER, ['--persistent'], quietly);
-  // This ends only the processes of this prefix.
+  // This only kills the processes in our own Wine prefix.
   cleanup(() => execFileSync(SERVER, ['--kill'], quietly));
   execFileSync(WINE, ['winecfg', '-v', 'win10'], quietly);
   copyNode(join(drive, 'Program Files/nodejs'));
@@ -66,20 +68,23 @@ export function startWine({ scratch, cleanup }: Context): Wine {
 function installNode(): void {
   if (existsSync(join(NODE, 'node.exe'))) return;
   console.error(`installing Node.js for Windows into ${NODE} …`);
-  // Node.js 26 crashes on startup under Wine 8.
+  // Use Node.js 22, because Node.js 26 crashes on startup under Wine 8.
   const source = ['--channel', 'conda-forge', '--platform', 'win-64', 'nodejs=22'];
   execFileSync('micromamba', ['create', '--yes', '--quiet', '--prefix', NODE, ...source]);
 }
 
 function copyNode(folder: string): void {
   cpSync(NODE, folder, { recursive: true });
-  // Unlike Windows, Wine prints the comment with which these files begin.
+  // Remove the comment at the top of these batch files, because Wine prints it and Windows doesn't.
   for (const file of [join(folder, 'npm.cmd'), join(folder, 'npx.cmd')]) {
     writeFileSync(file, readFileSync(file, 'utf8').replace(/^::.*\s+/, ''));
   }
 }
 
-/** Node.js takes the place of taskkill.exe. It reads the first argument, `/pid`, as the script `C:\pid.js`. */
+/**
+ * Replaces taskkill.exe with Node.js, which treats the first argument, `/pid`, as the script
+ * `C:\pid.js`.
+ */
 function replaceTaskkill(drive: string): void {
   const taskkill = join(drive, 'windows/system32/taskkill.exe');
   rmSync(taskkill);

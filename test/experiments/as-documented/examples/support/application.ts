@@ -11,16 +11,19 @@ import { Program } from './program.ts';
 interface StartOptions {
   readonly env?: Readonly<Record<string, string>>;
   readonly pauseAt?: PausePoint;
-  /** A prefix of the command, which runs it on another host. */
+  /** A command prefix that runs the program on another virtual host. */
   readonly within?: readonly string[];
   readonly isQuiet?: boolean;
 }
 
-/** The name in the story, and the command. A text is split at its spaces. */
+/** A program's name in the log, followed by its command. A string command is split at spaces. */
 type Role = readonly [name: string, command: string | readonly string[], options?: StartOptions];
 
 export class Application {
-  /** For all programs. They inherit no address of the user's own databases. */
+  /**
+   * The environment for every program. It starts out nearly empty, so that an example can't inherit
+   * the address of one of your real databases.
+   */
   readonly env: Record<string, string>;
   readonly #context: Context;
 
@@ -41,7 +44,7 @@ export class Application {
     this.#context.log(`  ${name.padEnd(9)} ${line}`);
   }
 
-  /** Puts a free port into this variable, and returns its URL. */
+  /** Sets the environment variable to a free port, and returns a local URL with that port. */
   async assignPort(variable: string): Promise<string> {
     this.env[variable] = String(await freePort());
     return `http://127.0.0.1:${this.env[variable]}`;
@@ -71,7 +74,10 @@ export class Application {
     return program;
   }
 
-  /** Pauses the first program, runs the second one, and resumes the first. Returns the output of both. */
+  /**
+   * Pauses the first program, runs the second one to completion, and then resumes the first.
+   * Returns the output of both.
+   */
   async overtake(
     pauseAt: PausePoint,
     [name, command]: Role,
@@ -85,7 +91,10 @@ export class Application {
   }
 }
 
-/** Counts the refusals that came from a comparison at the resource, and not from the holder's own clock. */
+/**
+ * Counts the writes that a resource rejected for a stale fencing token. Writes that the holder
+ * stopped itself, because its deadline had passed, don't count.
+ */
 export function countStale(output: string): number {
   return (
     output.match(/Stale fencing token \d+: this resource has already seen token \d+/g)?.length ?? 0

@@ -15,7 +15,7 @@ export function packagesOf(example: string): string[] {
   return Object.keys({ ...manifest.dependencies, ...manifest.devDependencies });
 }
 
-/** Copies anywhere below `folder` find these packages. */
+/** Installs the examples' dependencies in `folder`, for any copies of the examples inside it. */
 export async function installFor(folder: string, examples: readonly string[]): Promise<void> {
   const packages = examples.flatMap(packagesOf);
   await installPacked(
@@ -24,7 +24,7 @@ export async function installFor(folder: string, examples: readonly string[]): P
   );
 }
 
-/** Leaves out folders, which only a run in place creates. */
+/** Copies an example's files. It skips subfolders, which are leftovers from running it in place. */
 function copyExample(example: string, to: string): void {
   for (const entry of readdirSync(`examples/${example}`, { withFileTypes: true })) {
     if (entry.isFile()) cpSync(`examples/${example}/${entry.name}`, join(to, entry.name));
@@ -47,7 +47,10 @@ export function buildExample(example: string, to: string, edits: readonly Edit[]
     cpSync(new URL(file, import.meta.url), join(to, file));
 }
 
-/** Resolves with the compiler's errors, if there are any. The packages must be installed in `scratch`. */
+/**
+ * Type-checks the examples, and returns the compiler's errors if there are any. Their dependencies
+ * must already be installed in `scratch`.
+ */
 export function checkTypes(scratch: string, names: readonly string[]): Promise<string | undefined> {
   for (const name of names) copyExample(name, join(scratch, 'types', name));
   const compilerOptions = {
@@ -62,7 +65,8 @@ export function checkTypes(scratch: string, names: readonly string[]): Promise<s
     noEmit: true,
     skipLibCheck: true,
   };
-  // Some examples have no TypeScript, and the compiler refuses an empty project.
+  // Include Holdfast's types, because some examples have no TypeScript and the compiler rejects an
+  // empty project.
   const include = ['types', 'node_modules/holdfast/dist/index.d.ts'];
   writeFileSync(join(scratch, 'tsconfig.json'), JSON.stringify({ compilerOptions, include }));
   return tool('tsc', '-p', scratch);

@@ -9,13 +9,13 @@ import { Socket } from 'node:net';
 import { pathToFileURL } from 'node:url';
 
 export interface PausePoint {
-  /** Before the line of the main file with this text, as in a debugger. */
+  /** Pause before the line in the main file that contains this string, like a breakpoint. */
   readonly line?: string;
-  /** Before a `fetch` with this text in `METHOD /path body`. */
+  /** Pause before a `fetch` whose `METHOD /path body` contains this string. */
   readonly request?: string;
-  /** Before a write of this text to a socket. */
+  /** Pause before writing data that contains this string to a socket. */
   readonly bytes?: string;
-  /** So many matches pass first. */
+  /** How many matches to let through before pausing. */
   readonly skip?: number;
 }
 
@@ -51,7 +51,7 @@ if (request) {
   const send = fetch;
   globalThis.fetch = async (input, init) => {
     const outgoing = new Request(input, init);
-    // The server could close an idle connection during the pause.
+    // Don't reuse connections, because the server could close an idle one during the pause.
     outgoing.headers.set('connection', 'close');
     const body = await outgoing.clone().text();
     if (`${outgoing.method} ${new URL(outgoing.url).pathname} ${body}`.includes(request)) pause();

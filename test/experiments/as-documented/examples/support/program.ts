@@ -7,7 +7,7 @@ export const PATIENCE_MS = 60_000;
 
 export class Program {
   readonly child: ChildProcessWithoutNullStreams;
-  /** Standard output, and the message of an uncaught error. */
+  /** Everything the program printed to stdout, plus the message of any uncaught error. */
   output = '';
   readonly #name: string;
   readonly #say: (line: string) => void;
@@ -31,14 +31,17 @@ export class Program {
     });
   }
 
-  /** Waits for a match on either stream. */
+  /** Waits until the program has printed something that matches, to either stdout or stderr. */
   async printed(pattern: RegExp): Promise<RegExpExecArray> {
     const find = () => pattern.exec(this.output + this.#errors);
     await this.#until(() => this.#hasEnded || find() !== null, `print ${pattern}`);
     return find() ?? this.#fail(`print ${pattern}`);
   }
 
-  /** Resolves with the id of the paused process, which may be a child of this one. */
+  /**
+   * Waits for the program to pause, and returns the paused process's ID. That process may be a
+   * child of the program.
+   */
   async paused(): Promise<number> {
     return Number((await this.printed(/paused process (\d+)\n/))[1]);
   }

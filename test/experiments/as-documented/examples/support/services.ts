@@ -28,7 +28,10 @@ export function urlOf(members: readonly { readonly port: number }[]): string {
   return `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`;
 }
 
-/** `setup` makes the folder `trial`, whose four witnesses have consecutive ports. */
+/**
+ * Runs the `setup` command and starts the witnesses. The command must create a `trial` folder that
+ * configures four witnesses on consecutive ports.
+ */
 export async function startWitnesses(app: Application, setup: string): Promise<void> {
   await app.run('setup', `${setup} --port ${await freePortRange(4)}`, { isQuiet: true });
   const { witnesses } = JSON.parse(app.read('package.json')).scripts;

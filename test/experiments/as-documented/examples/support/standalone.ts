@@ -10,7 +10,7 @@ import { pack } from '../../../../../scripts/packed.mjs';
 
 const INSTALL_MS_MAX = 300_000;
 
-/** Copies anywhere below `folder` find the example's packages. */
+/** Installs the example's dependencies in `folder`, for any copies of the example inside it. */
 export async function installStandalone(folder: string, example: string): Promise<void> {
   const manifest = JSON.parse(readFileSync(`examples/${example}/package.json`, 'utf8'));
   manifest.dependencies.holdfast = `file:${await pack()}`;

@@ -14,16 +14,16 @@ import { installStandalone } from './standalone.ts';
 const RUN_MS_MAX = 150_000;
 
 interface Control {
-  /** The one thing that differs, for the reader. */
+  /** A description of the control's change, for the log. */
   readonly change: string;
   readonly edits: readonly Edit[];
   readonly harm: Results;
 }
 
-/** Runs a copy of the example through the fault. It isn't told which copy it's driving. */
+/** Runs a copy of the example through the fault, without knowing whether it's a control. */
 type Drive = (app: Application, context: Context) => Promise<Results>;
 
-/** One way to run the story, such as on a particular backend. It gets all of the controls. */
+/** One way to run the story, such as on a particular backend. Every control runs on every part. */
 interface Part {
   readonly name: string;
   /** The part is skipped if this command isn't installed. */
@@ -35,11 +35,17 @@ type Plot = Outline & ({ readonly drive: Drive } | { readonly parts: readonly Pa
 
 interface Outline extends Omit<Story, 'run'> {
   readonly name: string;
-  /** It creates network namespaces, which needs root. */
+  /** True if the story creates network namespaces, which requires root. */
   readonly hasHosts?: boolean;
-  /** It installs a real application from npm. `prove applications` or `prove fedify` runs it instead of `prove examples`. */
+  /**
+   * True if the story installs a real application from npm. `prove examples` skips these stories,
+   * and `prove applications` or `prove fedify` runs them.
+   */
   readonly isStandalone?: boolean;
-  /** For a fault that cannot come from outside the process. All copies get it. */
+  /**
+   * An edit that injects a fault that can't be caused from outside the process. It's applied to the
+   * example and to its controls.
+   */
   readonly fault?: Edit;
   readonly expected: Results;
   readonly controls: readonly Control[];
@@ -47,7 +53,7 @@ interface Outline extends Omit<Story, 'run'> {
 
 export interface ExampleStory extends Story, Outline {
   readonly parts?: readonly Part[];
-  /** Like `run`, where the packages are already installed in `scratch`. */
+  /** Like `run`, but assumes that the packages are already installed in `scratch`. */
   tell(context: Context): Promise<Report>;
 }
 
@@ -64,7 +70,10 @@ export function defineStory(plot: Plot): ExampleStory {
   };
 }
 
-/** The usual control: the same locks, but the guard of one file comes from `unguarded.ts`. */
+/**
+ * Builds the usual control, which takes the same locks but replaces the guard in `file` with a
+ * stand-in from `unguarded.ts`.
+ */
 export function withoutGuard(file: string, guard: string, harm: Results): Control {
   const isDatabase = guard === 'postgres' || guard === 'sqlite';
   return {

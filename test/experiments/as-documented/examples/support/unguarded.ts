@@ -118,7 +118,9 @@ export function guardObjects({ url }: { url: string }, options: Options): object
   return lockOnly(options, (work) => work({ read, write }));
 }
 
-/** Services acknowledge every token, so that their clients stay unchanged. */
+/**
+ * The stand-in services acknowledge every token, so that the control can use unmodified clients.
+ */
 const tokenOf = (grant: unknown): string => String(JSON.parse(String(grant)).token);
 
 export function guardHttp(): object {

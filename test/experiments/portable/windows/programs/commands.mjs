@@ -40,7 +40,10 @@ writeFileSync('work.cjs', "require('net').connect(process.env.PORT, '127.0.0.1')
 const scripts = { work: 'node work.cjs', token: 'node -p process.env.HOLDFAST_TOKEN' };
 writeFileSync('package.json', JSON.stringify({ scripts }));
 
-/** Starts `npm run work`. The innermost process keeps a connection open for as long as it lives. */
+/**
+ * Starts `npm run work`. Its innermost process keeps a connection open, so we can tell when it
+ * dies.
+ */
 async function startWork(
   start = () => spawn(process.execPath, [MAIN, ...RUN, 'npm', 'run', 'work']),
 ) {

@@ -35,7 +35,7 @@ async function count(dir, isKilled) {
   ]);
 }
 
-// The backend gets a path with a drive letter and backslashes.
+// Use an absolute path, to test one with a drive letter and backslashes.
 const locks = await connect(`${folder}-locks`);
 const onStep = (step) => step === 'applying' && beforeChange();
 mkdirSync(folder, { recursive: true });

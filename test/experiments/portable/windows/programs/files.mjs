@@ -54,7 +54,10 @@ const CASES = {
       }
     }),
 
-  /** Three guards commit under one grant, so only the lock of the marks keeps them apart. */
+  /**
+   * Three guards commit with the same grant, so only the file lock on the high-water marks keeps
+   * them from overlapping.
+   */
   async 'shared-marks'() {
     const guards = await Promise.all([open(), open(), open()]);
     const inode = () => fs.statSync(`${name}/.holdfast/marks/marks`).ino;
@@ -82,7 +85,9 @@ const CASES = {
     await files.close();
   },
 
-  /** This process owns the directory, and is blocked while others own it in turn. */
+  /**
+   * This process owns the directory, but stays blocked while 40 other clients take it over in turn.
+   */
   async 'many-owners'() {
     const first = await locks.withLock('data', ({ token }) => token);
     const program = `for (let i = 0; i < 40; i++) {

@@ -4,7 +4,8 @@
 const { spawn } = require('node:child_process');
 const { writeSync } = require('node:fs');
 
-// Node.js opens `process.stderr` whenever it closes a socket.
+// Hide `process.stderr`, which also fails under Wine, because Node.js opens it whenever a socket
+// closes.
 Object.defineProperty(process, 'stderr', { value: undefined });
 const [program, ...args] = process.argv.slice(2);
 const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'] });

@@ -14,6 +14,6 @@ for (const pid of [...tree].reverse()) {
   try {
     process.kill(Number(pid));
   } catch {
-    // The process has ended with another one.
+    // The process already exited along with another one that we killed.
   }
 }
