@@ -453,7 +453,8 @@ export interface JobCalls<Tx> extends JobOperations {
     name: string,
     options?: Pick<JobOptions, 'keepPayload'>,
   ): JobHandle<Tx, Payload, Result, Checkpoint>;
-  // This overload precedes the last one, because the compiler takes the handler's types from the first one whose options fit.
+  // This overload has to come before the general one below, because the compiler takes the
+  // handler's types from the first overload whose options fit.
   /**
    * Defines a job that runs on a schedule. Use it instead of `schedule` if the task needs checkpoints or `job.effect`.
    * @example

@@ -60,7 +60,11 @@ interface Insertion {
 
 /** Databases limit how long a statement can be. */
 const BATCH_PAYLOAD_LENGTH = 500_000;
-/** A job that has our unique key can finish in between our insert and our read, and on a busy key, that may happen repeatedly. */
+/**
+ * How many inserts may make no progress before we give up. Another job can block our insert with
+ * the same unique key, and then finish before we read it. On a busy key, that may happen
+ * repeatedly.
+ */
 const ROUNDS_MAX = 30;
 const EXPECTED_LIST = 'Expected enqueueMany([{ payload, id }, …], options).';
 const ENTRY_OPTIONS = { ...ENQUEUE_OPTIONS, payload: true } as const;
@@ -169,7 +173,11 @@ function createInserter(
   };
 }
 
-/** Throws if jobs that may have been inserted at `earlierMs` could have been pruned since, or if a newer job has taken one's ID. */
+/**
+ * An insert that we sent at `earlierMs` may have stored these jobs. This throws if it's no longer
+ * safe to insert them again, because they could have been pruned since, or because a newer job has
+ * reused one of their IDs.
+ */
 async function ensureNotGone(
   tables: Tables,
   { rows, earlierMs }: { rows: readonly (JobId & JobIdentity)[]; earlierMs: number },
@@ -178,7 +186,8 @@ async function ensureNotGone(
   const { clock, retentionMs } = tables.host;
   const where = { key: rows.map(toRetiredKey) };
   const [[retired]] = await tables.send([select('jobs', { columns: ['id'], where })], options);
-  // The other half of the grace period is the margin for the insert that we're about to send.
+  // An expired row is kept for a grace period. We only count on half of that period, to leave time
+  // for the insert that we're about to send.
   if (!retired && clock.now() < earlierMs + retentionMs + GRACE_MS / 2) return;
   const { name, id } = { ...rows[0]!, ...retired };
   const text = `The database didn't confirm that it stored the "${name}" job "${id}". By now, the job may have run and expired, so Holdfast didn't enqueue it again. Check before you try again, and consider a longer \`retention\`.`;
@@ -195,7 +204,8 @@ export function storeJobsWithin(
   const duplicates: Duplicates = new Map();
   const steps = insertJobs({ tables, duplicates, isInTransaction: true }, rows);
   if (!store.isSynchronous) {
-    // A confirmed read asks for what's committed right now, which the transaction's snapshot may not show.
+    // A confirmed read has to see what's committed right now. The transaction's snapshot may be
+    // older, so we send those reads outside the transaction.
     const sendAnywhere = async (statement: Statement) =>
       statement.kind === 'select' && statement.isConfirmed
         ? (await tables.run([statement], { isCall: true }))[0]
@@ -275,8 +285,8 @@ function* stamp(tables: Tables, rows: readonly NewJob[]): Steps<readonly NewJob[
 }
 
 /**
- * Notes which jobs are duplicates, and returns the ones that still have to be inserted. `inserts` is how many times this call
- * has already tried that.
+ * Records which jobs are duplicates, and returns the ones that still have to be inserted. `inserts`
+ * is how many times this call has already tried to insert them.
  */
 function* compare(insertion: Insertion, rows: readonly NewJob[], inserts: number): Steps<NewJob[]> {
   const { tables, duplicates, isInTransaction } = insertion;
@@ -291,8 +301,9 @@ function* compare(insertion: Insertion, rows: readonly NewJob[], inserts: number
 }
 
 /**
- * Compares jobs with the rows that have their IDs, and replaces any that had expired when the call started. The rows that this
- * call inserted are neither missing nor duplicates.
+ * Looks up each job's ID, records the duplicates, and returns the jobs that still have to be
+ * inserted. A stored job that had already expired when the call started is retired, so that its ID
+ * can be reused. Rows that this call inserted itself are ignored.
  */
 function* compareIds(
   { tables, duplicates }: Insertion,
@@ -324,14 +335,18 @@ function* compareIds(
   return missing;
 }
 
-/** Frees the IDs of expired jobs. Each one leaves a retired row behind first. */
+/**
+ * Deletes expired jobs so that their IDs can be reused. Before that, it saves each job's outcome in
+ * a `retired` row, for any callers that are still waiting for it.
+ */
 function* retire(
   expired: readonly Known[],
   { isNewest }: { readonly isNewest: boolean },
 ): Steps<void> {
   const where = {
     key: expired.map(({ key }) => key),
-    // A newer job that has taken one of these IDs in the meantime expires later.
+    // A newer job may have taken one of these IDs in the meantime. It would expire later, so this
+    // condition leaves it alone.
     expires_at: { atMost: Math.max(...expired.map(({ expires_at }) => expires_at!)) },
   };
   const rows = (yield select('jobs', { columns: SMALL_JOB_COLUMNS, where, isNewest })) as JobRow[];

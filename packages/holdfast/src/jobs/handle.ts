@@ -67,7 +67,10 @@ export function createHandle(
     }
   }
 
-  /** `toArguments` may throw, which has to reject the promise if there is one. */
+  /**
+   * Takes its arguments from a function because validating them may throw. When the call returns a
+   * promise, that error has to reject the promise.
+   */
   function enqueue<T>(
     options: CallOptions,
     toArguments: () => [JobList, CallOptions],

@@ -29,9 +29,12 @@ const ATTEMPTS_MAX = 10;
 const DETAIL_LENGTH_MAX = 1_000;
 
 /**
- * Completes a change that takes a job out of `running` without completing it. This records the attempt, and if the change
- * would fail a job that has `onFailure`, makes that handler pending instead. An attempt to run `onFailure` isn't one of the
- * job's own, so it leaves the job's history, attempt count, and error as they were.
+ * Adds the attempt's history entry to `change`, which must take the job out of `running` without
+ * completing it. If the change would fail a job that has `onFailure`, the job goes back to
+ * `waiting` with that handler pending instead.
+ *
+ * A run of `onFailure` doesn't count as one of the job's attempts, so it leaves the job's history,
+ * attempt count, and error as they were.
  */
 export function closeAttempt(
   tables: Tables,

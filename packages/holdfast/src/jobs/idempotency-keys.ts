@@ -16,7 +16,11 @@ export const IDEMPOTENCY_OPTIONS = {
   retryTransaction: 'boolean',
 } as const;
 
-/** A key's retention counts from the start of the call, unless the call has used up more than this part of it. */
+/**
+ * If the callback has no result to store, we skip a write and count the key's retention from the
+ * start of the call. We only do that if the call took at most this fraction of the retention
+ * period.
+ */
 const RETENTION_USED_MAX = 0.01;
 
 export async function runWithIdempotencyKey<T>(

@@ -20,8 +20,9 @@ interface Parts {
 const TAKING_PART = 0.8;
 const RETRY_MS = 250;
 /**
- * Scheduled runs can come due while a long job is running. Each check also polls, and postpones the worker's own next poll, so
- * checking a little sooner than the worker would keeps the two from doubling the queries.
+ * How often to check for scheduled runs, which can come due while a long job is running. Each check
+ * also polls for jobs, which postpones the worker's own next poll. Checking a little more often
+ * than the worker polls therefore replaces its polls instead of adding to them.
  */
 const CHECK_EVERY_MS = 0.9 * POLL_MS;
 const IN_TRANSACTION = 'Call runDueJobs after the transaction has committed';

@@ -60,7 +60,8 @@ export class Sweeper {
     const where = { expires_at: { atMost: cutoffMs } };
     const own = { ...where, namespace: tables.namespace };
     const [expired, ...counts] = await tables.send([
-      // A condition on `check_at` would select an index that doesn't help without a job type.
+      // We look for flagged jobs in this result instead of in the query. A condition on `check_at`
+      // would select that column's index, which doesn't help without a job type.
       select('jobs', { columns: ['name', 'check_at'], where: own, limit: BATCH_ROWS }),
       remove('jobs', { where: { ...where, check_at: null }, limit: BATCH_ROWS }),
       remove('idempotency_keys', { where, limit: BATCH_ROWS }),

@@ -51,13 +51,18 @@ export function* findKeyHolders(
   const duplicates: Duplicates = new Map();
   for (const { key, unique_hash } of rows) {
     const holder = holders.get(unique_hash);
-    // A job with the same ID was inserted just now, possibly by this call. The next comparison of IDs will tell.
+    // If the holder has this job's own ID, it was inserted just now, possibly by this call. We
+    // leave it for `compareIds` to sort out.
     if (holder && holder.key !== key) duplicates.set(key, holder);
   }
   return duplicates;
 }
 
-/** A job that's ending in this very transaction still has its key for everyone else, so only jobs that the transaction can't see count. */
+/**
+ * Finds the holders of these unique keys that were committed after the transaction's snapshot. Jobs
+ * that the transaction can see are left out, because it may have just ended one of them, and from
+ * outside, that job would still appear to have its key.
+ */
 function* findNewerHolders(hashes: readonly string[]): Steps<KeyHolder[]> {
   const committed = (yield selectKeyHolders(hashes, { isConfirmed: true })) as KeyHolder[];
   if (committed.length === 0) return [];
@@ -69,9 +74,10 @@ function* findNewerHolders(hashes: readonly string[]): Steps<KeyHolder[]> {
 }
 
 /**
- * An insert that got no response may still arrive. If we've since found that another job has its unique key, it would create a
- * job that the caller was told doesn't exist, so we store a skipped job in its place. If the insert gets there first, the job is
- * removed from `duplicates`.
+ * An insert that got no response may still reach the database later. If we've since found that
+ * another job has the same unique key, that late insert could create a job that the caller was told
+ * doesn't exist. To block it, we store a skipped job with the same ID. If the late insert gets
+ * there first, the job does exist, so we remove it from `duplicates`.
  */
 export async function blockLateInserts(
   tables: Tables,

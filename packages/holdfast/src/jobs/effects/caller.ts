@@ -71,8 +71,9 @@ export class Caller {
   }
 
   /**
-   * Makes the call, unless the row has changed since `before`. Returns the latest row. In a burst, a call can wait a long
-   * time for its turn, so `isStillAllowed` gets the last word.
+   * Makes the call, unless the row has changed since `before`, and returns the latest row. In a
+   * burst, a call can wait a long time for its turn, so we check `isStillAllowed` after that wait,
+   * and skip the call if it returns false.
    */
   call(before: EffectRow | undefined, isStillAllowed = () => true): Promise<EffectRow | undefined> {
     const { shutdown } = this.#services;
@@ -200,7 +201,8 @@ export class Caller {
     const { key, id, payload, limitMs, idempotentMs, options, attempt } = this.#request;
     const nowMs = tables.now();
     const first_called_at = before?.calls ? before.first_called_at : nowMs;
-    // A retry has to finish before the idempotency key expires at the provider, and a later `idempotentFor` can't postpone that.
+    // A retry has to finish before the idempotency key expires at the provider. Once that deadline
+    // is stored, a later caller can't postpone it by passing a longer `idempotentFor`.
     const closesAtMs = Math.min(
       first_called_at + idempotentMs - limitMs,
       (before?.calls && before.retryable_until) || Infinity,
@@ -279,12 +281,13 @@ export class Caller {
     const { error_detail } = describeFailure(outcome.error);
     return await this.#save(intent.row, (row) => {
       if (row.call_id !== call_id || row.error !== null) return undefined;
-      // The effect may have finished before the call failed, and then nothing would erase the message.
+      // Completing an effect erases `error_detail`, which may contain secrets. If the effect has
+      // already completed, nothing would erase it, so we don't store it.
       return row.state === 'completed' ? { error } : { error, error_detail };
     });
   }
 
-  /** A check that throws proves nothing, so the effect stays in doubt. */
+  /** If the `hadNoEffect` callback itself throws, we assume that the call may have happened. */
   async #hadNoEffect(callError: unknown): Promise<boolean> {
     const { id, options } = this.#request;
     try {
@@ -357,8 +360,8 @@ export class Caller {
           : insertEffect(tables, { ...seen, ...change });
         row = await this.#writeUntilClosed(next);
         if (row?.version !== next.row.version) continue;
-        // In the meantime, an attempt may have seen the missing response and marked the job as in
-        // doubt.
+        // While the response was still unsaved, an attempt may have marked the effect's job as in
+        // doubt, so we resume that job.
         const mayBeInDoubt = !this.#request.attempt || !this.isAwaited;
         if (mayBeInDoubt && row.state !== 'called') await resumeJobs(tables, row);
         return row;

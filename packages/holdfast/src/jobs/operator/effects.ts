@@ -85,7 +85,8 @@ export function operateEffects(tables: Tables): Effects {
           `Can't apply "${action}" to effect "${id}" because its state is ${findState(row, tables.now())}.`,
         );
       const next = updateEffect(tables, row, resolve(row, resolution, tables.now()));
-      // If a response was lost, the change that we conflict with may be our own.
+      // If the update matches no row, an earlier attempt may have succeeded and lost its response.
+      // We read the row to see whether it has the version that we wrote.
       const outcome = await tables.retry(limits, async (left, last) => {
         if ((await tables.send([next.statement], left))[0] === 1) return undefined;
         const newest = await tables.readConfirmed('effects', row.key, left);

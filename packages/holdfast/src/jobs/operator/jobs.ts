@@ -139,7 +139,8 @@ export async function resumeJob(
     // A newer attempt has started, possibly because this call succeeded and its response was lost.
     if (attemptId !== undefined && attemptId !== row.attempt_id) return undefined;
     if (isFailing(row)) {
-      // The handler's attempts don't count as newer ones.
+      // Running `onFailure` changes the attempt ID too, but that must not be mistaken for a newer
+      // attempt at the job.
       attemptId = undefined;
       return 'wait';
     }
@@ -172,7 +173,10 @@ export async function resumeJob(
   return await decideJob(tables, { ...job, decide }, limits);
 }
 
-/** A job is also cancelled when its effect is abandoned, but then it resumes if the effect is reopened. */
+/**
+ * Whether someone cancelled the job itself. A job also becomes `cancelled` when its effect is
+ * abandoned, but such a job can resume if the effect is reopened.
+ */
 function isCancelledOnRequest({ state, effect_id }: JobRow): boolean {
   return state === 'cancelled' && effect_id === null;
 }
@@ -329,7 +333,8 @@ async function decideJob(
   try {
     for (;;) {
       const row = await tables.readConfirmed('jobs', key, limits);
-      // If our own change went through, that may be why the job has expired.
+      // If one of our updates lost its response, it may have ended the job, which could have
+      // expired since. In that case, we don't report an expired job as missing.
       if (!row || (tables.hasExpired(row) && !mayHaveApplied))
         throw new HoldfastError('not-found', `The "${job.name}" job "${job.id}" doesn't exist.`);
       if (row.state === 'completed' || row.state === 'skipped')

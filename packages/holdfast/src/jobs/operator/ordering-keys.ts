@@ -21,7 +21,8 @@ export async function readKeyStatus(
   const parts = [{ where: whereHolder(hash) }, firstInLine(hash, 'queued', WAITING_FOR_KEY_MAX)];
   const [jobs] = await tables.run([union('jobs', ['id', 'state', 'has_key'], parts)], limits);
   const holder = jobs.find(holdsKey);
-  // A job that was just retried can match both parts, because it keeps `has_key` until a dispatcher claims its flag.
+  // A job that was just retried can come back twice, as the holder and as a queued job, because it
+  // keeps `has_key` until a dispatcher claims its flag.
   const waiting = new Set(jobs.filter(({ state }) => state === 'queued').map(({ id }) => id));
   return {
     keyHolder: holder && { id: holder.id, state: reportState(holder.state) },

@@ -43,8 +43,9 @@ type FrontJob = Pick<JobRow, (typeof COLUMNS)[number]>;
 type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
 
 /**
- * Returns the change that cancels a job. A running job doesn't stop right away, so its flag only becomes due when its worker's
- * lease would expire and its external calls have timed out. The worker releases the key sooner if the job has stopped.
+ * Returns the change that cancels a job. A running job doesn't stop right away, so its ordering key
+ * isn't passed on until its worker's current lease would expire and its external calls have timed
+ * out. If the job stops sooner, its worker releases the key then.
  */
 export async function prepareCancel(
   tables: Tables,
@@ -62,7 +63,10 @@ export async function prepareCancel(
   return { ...change, check_at };
 }
 
-/** Returns whether the job was cancelled during this attempt. Only call this after the attempt's handler and its external calls have finished. */
+/**
+ * If the job was cancelled during this attempt, lets a dispatcher pass its ordering key on, and
+ * returns true. Only call this after the attempt's handler and its external calls have finished.
+ */
 export async function releaseKeyIfCancelled(
   tables: Tables,
   { key, attempt_id }: Pick<JobRow, 'key' | 'attempt_id'>,
@@ -114,7 +118,10 @@ export async function cancelByKey(
   }
 }
 
-/** Reads the holder and the next jobs from one snapshot, so a job that's getting the key shows up as one or the other. */
+/**
+ * Reads the job that holds an ordering key, and the jobs that are next in line for it. They come
+ * from one snapshot, because separate reads could miss a job that gets the key in between.
+ */
 async function readFront(tables: Tables, hash: string, limits: Limits): Promise<FrontJob[]> {
   const parts = [
     firstInLine(hash, 'queued', BATCH_ROWS / 2),
@@ -125,7 +132,10 @@ async function readFront(tables: Tables, hash: string, limits: Limits): Promise<
   return jobs;
 }
 
-/** A snoozed job is delayed too, but it's the holder. */
+/**
+ * Whether the job is still waiting for its ordering key. A snoozed job is `delayed` too, but it
+ * already holds the key.
+ */
 function isInLine({ state, has_key }: Pick<JobRow, 'state' | 'has_key'>): boolean {
   return state === 'queued' || (state === 'delayed' && !has_key);
 }

@@ -17,7 +17,8 @@ const COLUMNS = [...QUEUED_COLUMNS, 'ticket', 'position', 'payload_hash'] as con
 
 /** Never throws. If something fails, the remaining jobs just run on their own. */
 export async function coalesce(tables: Tables, holder: Holder, signal: AbortSignal): Promise<void> {
-  // A later attempt may resume from a checkpoint, so it could miss a change.
+  // Only a first attempt may absorb other jobs. A later one may resume from a checkpoint, so it
+  // could miss a change that those jobs were enqueued for.
   if (holder.row.ordering_hash === null || holder.row.attempts > 1) return;
   try {
     while ((await absorbBatch(tables, holder, signal)) === BATCH_ROWS);
@@ -31,7 +32,8 @@ async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal):
   const parts = (['queued', 'delayed'] as const).map((state) =>
     firstInLine(ordering_hash!, state, BATCH_ROWS),
   );
-  // The check comes after the read. If this attempt is still current then, no handler can have started before those jobs committed.
+  // We read the jobs in line first, and then check that this attempt still owns its job. If it
+  // does, the job's handler can't have started before the jobs that we read were committed.
   const [found, [own]] = await tables.send([union('jobs', COLUMNS, parts), holder.selectState()], {
     signal,
   });

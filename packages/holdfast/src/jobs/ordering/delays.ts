@@ -30,7 +30,8 @@ export async function releaseDueJobs(tables: Tables, name: string): Promise<Rele
   ]);
   const nowMs = tables.toCalendar(databaseMs);
   const due = jobs.filter(({ due_at }) => due_at <= nowMs);
-  // By the time this arrives, a job may have been released, gotten its key, and snoozed, so it compares `has_key` too.
+  // By the time this update reaches the database, a job may have been released, gotten its key, and
+  // snoozed, which makes it `delayed` again. Comparing `has_key` leaves such a job alone.
   const release = async (chosen: typeof jobs, has_key: true | null, change: JobChange) => {
     if (chosen.length === 0) return 0;
     const key = chosen.map((job) => job.key);

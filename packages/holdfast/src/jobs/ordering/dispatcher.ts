@@ -27,7 +27,10 @@ interface Consumer {
 
 interface Front {
   readonly next: readonly JobInLine[];
-  /** The keys that a finished job still has. That job's own flag will pass them on. */
+  /**
+   * The ordering keys that are still assigned to a finished job. That job is flagged, so its key
+   * will be passed on when a dispatcher claims the flag.
+   */
   readonly notFreed: readonly string[];
 }
 
@@ -143,9 +146,9 @@ export class Dispatcher {
   }
 
   /**
-   * Gives each free key to its first job, and returns the keys for which that may not have worked.
-   * A key with a retired row is also returned if a finished job still has it, because that job is
-   * about to be deleted along with its flag.
+   * Gives each free ordering key to the first job in line, and returns the keys that have to be
+   * checked again because that may not have worked. A key in `retiredHashes` is also returned if a
+   * finished job still has it. That job is about to be deleted, so we can't rely on its flag.
    */
   async #settle(
     hashes: readonly string[],
@@ -167,8 +170,9 @@ export class Dispatcher {
   }
 
   /**
-   * Returns the first queued job of each free key, unless an earlier delayed job is due. That job gets flagged when it's
-   * released. If too many jobs are due to tell, the result is `behind`.
+   * Finds the first queued job of each free ordering key. It leaves out a key if an earlier delayed
+   * job with that key is due, because releasing that job will trigger another check. Returns
+   * `behind` if too many delayed jobs are due to read them all.
    */
   async #findNext(hashes: readonly string[], nowMs: number): Promise<Front | 'behind'> {
     const due = { state: 'delayed', ...this.#ofName, due_at: { atMost: nowMs } } as const;
@@ -188,7 +192,8 @@ export class Dispatcher {
       if (!firstJobs.has(job.ordering_hash)) firstJobs.set(job.ordering_hash, job);
     for (const { has_key, ordering_hash } of jobs) if (has_key) firstJobs.delete(ordering_hash);
     const next = [...firstJobs.values()].filter(({ state }) => state === 'queued');
-    // If one of these became due after `nowMs`, then an earlier job with the same delay did too.
+    // One of these jobs may have become due after `nowMs`. An earlier job with the same delay would
+    // then be due too, but our read may have missed it, so we read again with the later time.
     const latestMs = Math.max(...next.map(({ due_at }) => due_at));
     if (latestMs > nowMs) return await this.#findNext(hashes, latestMs);
     const finished = jobs.filter((job) => job.has_key && !holdsKey(job));
@@ -199,7 +204,8 @@ export class Dispatcher {
   async #grant(jobs: readonly JobInLine[]): Promise<boolean> {
     if (jobs.length === 0) return true;
     const tables = this.#tables;
-    // By the time this arrives, a job may have run, failed, and been retried behind an older one.
+    // By the time this update reaches the database, a job may have run, failed, and been queued
+    // again behind an older job. Comparing `updated_at` keeps it from jumping the queue.
     const updated_at = { atMost: Math.max(...jobs.map((job) => job.updated_at)) };
     const grant = update('jobs', {
       where: { key: jobs.map(({ key }) => key), state: 'queued', updated_at },

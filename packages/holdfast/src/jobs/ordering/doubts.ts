@@ -33,9 +33,10 @@ export const DOUBT_COLUMNS = [
 ] as const;
 
 /**
- * Marks a job that's about to fail as in doubt instead, if it has a call without a response and something would act on the
- * failure: the next job with one of its keys, or `onFailure`. A job with `atMostOnce` still fails, because resuming it would run
- * its handler again.
+ * Keeps a job from failing while one of its external calls has no response, by marking the job as
+ * in doubt instead. This only applies if the failure would start something else: the next job with
+ * the same ordering key or unique key, or `onFailure`. A job with `atMostOnce` still fails, because
+ * resuming it would run its handler again.
  */
 export async function holdIfInDoubt(
   tables: Tables,

@@ -58,7 +58,8 @@ export class StrandedJobs {
           ...(ordering_hash && FLAG),
           unique_hash: null,
         },
-        // A bulk retry goes by this column, which is still empty if the job never started.
+        // A bulk retry only matches jobs where `at_most_once` is false, and it's still null if the
+        // job never started.
         setIfNull: { at_most_once: false },
         limit: BATCH_ROWS,
       });

@@ -140,8 +140,8 @@ export class Timetable implements Selector {
     }
     const isNewlyLost = this.#lostDefiner !== row.defined_by;
     this.#lostDefiner = row.defined_by;
-    // Replicas with the same expression as the missing worker get one poll interval to take its
-    // place.
+    // If our expression differs from the stored one, we wait one poll before replacing it, so that
+    // a replica that has the stored expression can take over from the missing worker first.
     return isNewlyLost && !this.#hasOwnExpression(row);
   }
 
@@ -149,7 +149,11 @@ export class Timetable implements Selector {
     return cron === this.#settings.cron && time_zone === this.#settings.timeZone;
   }
 
-  /** A process that isn't a worker has no lease to back its expression, so it only replaces one that no live worker stored. */
+  /**
+   * Whether a process that isn't a worker should store its own cron expression. It has no lease to
+   * show that it's alive, so it never replaces an expression that a live worker for this schedule
+   * stored.
+   */
   async #shouldDefine(row: ScheduleRow): Promise<boolean> {
     if (this.#hasOwnExpression(row)) return false;
     const [live] = await this.#tables.send([selectLiveWorkers(this.#tables)]);

@@ -47,7 +47,7 @@ function chooseCounter(row: TakenJob, change: JobChange): Counter | undefined {
   const { state, failure_handler } = change;
   if (state === 'completed' || state === 'failed') return state;
   if (state === 'in-doubt') return 'inDoubt';
-  // A job that has given up counts once its `onFailure` handler is done.
+  // A job that has given up isn't counted as failed until its `onFailure` handler is done.
   const isOver = state === 'cancelled' || failure_handler === 'pending' || isFailing(row);
   return isOver ? undefined : 'rescheduled';
 }

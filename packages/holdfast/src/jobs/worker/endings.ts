@@ -85,8 +85,9 @@ const CONFLICT_BACKOFF_MS_MAX = 2_000;
 const FREE_CONFLICTS_MS = 60_000;
 
 /**
- * Conflicts are normal, so they don't use up retries at first. But a job may lose every time, so they count as errors once
- * it has gone a minute without a commit, unless this is the first attempt to fail.
+ * Transaction conflicts are normal, so they don't use up retries at first. But a job could conflict
+ * every time. So a conflict counts as an error once the job has gone a minute without a commit,
+ * provided that an earlier attempt has already failed.
  */
 export function escalateConflict({ tables, definition, row }: Subject, ending: Ending): Ending {
   if (ending.kind !== 'conflict' || row.error === null) return ending;
@@ -146,7 +147,10 @@ export function toAttemptEnd(ending: Exclude<Ending, { kind: 'completed' }>): At
   return { outcome: ending.isTimeout ? 'timeout' : ending.kind, ...describeFailure(ending.error) };
 }
 
-/** Taking the job counted as an attempt, but only the job's own handler makes attempts. */
+/**
+ * Marks the job as failed once `onFailure` is done. Taking the job to run `onFailure` incremented
+ * `attempts`, so this undoes that, because only runs of the job's own handler count.
+ */
 function afterFailureHandler(row: TakenJob): JobChange {
   return {
     state: 'failed',
@@ -175,14 +179,20 @@ export async function retryWhileDeduplicated(
   const closed = calls.find((call) => !isRetryable(call, nowMs));
   if (closed)
     return { ...change, state: 'in-doubt', effect_id: closed.id, due_at: tables.calendarNow() };
-  // A backoff must not delay the job's report that it's in doubt.
+  // Cut the backoff short when the deduplication window closes, so that the job is reported as in
+  // doubt without delay.
   const leftMs = Math.min(...calls.map((call) => call.retryable_until!)) - nowMs;
   return { ...change, effect_id: null, ...toBackingOff(subject, leftMs) };
 }
 
-/** Short snoozes add up to a stall, because the job may be polling for something that never happens. A long one is deliberate. */
+/**
+ * A job that keeps snoozing briefly is eventually reported as stalled, because it may be polling
+ * for something that never happens. A snooze of at least `stalledAfter` is deliberate, so it resets
+ * the stall timer.
+ */
 function toSnoozed({ tables, definition, row }: Subject, delayMs: number): JobChange {
-  // A scheduled run holds back the later ones, so it has to be reported either way.
+  // A snoozed scheduled run holds back the later runs, so it's reported as stalled even after a
+  // long snooze.
   const isDeliberate = delayMs >= definition.stalledMs && row.scheduled_at === null;
   return {
     state: 'delayed',

@@ -113,7 +113,7 @@ async function awaitOutcome(
     const wait = abortable(abortable(outcome, shutdown.rejecting), signal);
     if (!queue || (job.isNew && runsHere())) return await wait;
     queue.wake();
-    // A process that isn't a worker has to get the job its key too.
+    // If this process isn't a worker, it also has to assign the job's ordering key itself.
     if (job.ordering_hash) queue.wake('flagged');
     const name = `${job.name}" "${job.id}`;
     const hasTimeout = waitMs !== undefined;

@@ -14,7 +14,10 @@ import type { Tables } from '../store/tables.ts';
 import type { Definition } from './definition.ts';
 
 const ATTEMPTS_MAX = 10;
-/** The job holds its keys until the handler is done, so neither an attempt nor a backoff may take long. */
+/**
+ * The job keeps its ordering key and unique key until `onFailure` is done, so we limit both how
+ * long that handler runs and how long it backs off.
+ */
 const TIMEOUT_MS = 60_000;
 const BACKOFF_MS_MAX = 60_000;
 const REASONS: Partial<Record<JobAttempt['outcome'], Failure['reason']>> = {

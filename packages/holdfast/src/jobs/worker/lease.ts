@@ -58,7 +58,7 @@ export class WorkerLease {
   #storedNames: readonly PolledType[] = this.#names;
   /** When the last confirmed renewal was sent. */
   #renewedAtMs = -Infinity;
-  /** When a renewal was last sent in between two blocking steps. */
+  /** When `#renewBetweenSteps` last sent a renewal. */
   #rescuedAtMs = -Infinity;
   /** The total time that this process couldn't run while it had attempts, and that total at `#renewedAtMs`. */
   #blockedMs = 0;
@@ -131,8 +131,9 @@ export class WorkerLease {
   }
 
   /**
-   * Resolves when a handler may run its next step, which might block the event loop. Handlers continue one per turn of the
-   * loop, and only on a fresh lease, so that their steps can't add up to an expired one.
+   * Resolves when a handler may run its next step, which might block the event loop. Several such
+   * steps in a row could let the lease expire. So only one handler continues per turn of the event
+   * loop, and it first waits for a renewal if the lease is getting old.
    */
   waitForNextStep(): Promise<void> {
     return this.#steps.run(async () => {
@@ -142,8 +143,9 @@ export class WorkerLease {
   }
 
   /**
-   * Call this after a handler's step, before using the database. If the step blocked the event loop, other handlers may be
-   * about to do the same. A transaction would sit idle during their steps, on a connection that a renewal may need.
+   * Call this after a handler's step, before using the database. If the step blocked the event
+   * loop, other handlers may be about to block it too, so we let them run first. Otherwise, our
+   * transaction would sit idle during their steps, on a connection that a lease renewal may need.
    */
   async endStep(): Promise<void> {
     this.#noticeBlock();
@@ -216,7 +218,8 @@ export class WorkerLease {
     this.#blockedAtRenewalMs = sent.blockedMs;
     this.#handOverStrayJobs(attempts, rows);
     await this.#abortReplaced(attempts, rows, options);
-    // A takeover may still be in flight at the first renewal after a lapse, so the lapse is kept until the second.
+    // After the lease has lapsed, another worker's takeover may still be in flight during our first
+    // renewal. So we keep `#lapseMs` until the second renewal.
     if (sent.wasValid && this.isValid) this.#lapseMs = undefined;
     return everyMs - this.#ageMs;
   }
@@ -225,7 +228,10 @@ export class WorkerLease {
     return put('workers', this.#createRow());
   }
 
-  /** A renewal can be held up by blocking steps, and then it must not undo one that was sent in between them. */
+  /**
+   * Extends the lease, but never shortens it. Handlers that block the event loop can delay a
+   * renewal, which must not undo a newer one that arrived first.
+   */
   #extend(): Statement<number> {
     const { key, names, expires_at } = this.#createRow();
     const where = { key, expires_at: { atMost: expires_at } };
@@ -255,9 +261,10 @@ export class WorkerLease {
   }
 
   /**
-   * Handlers that wake up from their own I/O run back to back, and no response arrives until the last one is done. Sending
-   * still works, though. Without pipelining, each renewal needs a connection that's already open and idle, so we only send
-   * one if the lease could expire during the next step.
+   * Renews the lease while handlers are blocking the event loop. Handlers that wake up from their
+   * own I/O run back to back, and we can't receive a response until the last one is done, but we
+   * can still send. Without pipelining, each such renewal needs a connection that's already open
+   * and idle, so we only send one if the lease could expire during the next step.
    */
   async #renewBetweenSteps(nowMs: number): Promise<void> {
     const { pipeline, isReady } = this.#connection;
@@ -280,7 +287,10 @@ export class WorkerLease {
     clock.wakeAt(this.#checkDueAtMs, check, true);
   }
 
-  /** An attempt whose job isn't running here any longer was cancelled or replaced. Its signal has to say which, so we read the row. */
+  /**
+   * Aborts the attempts whose jobs the database no longer lists as running here. Each was either
+   * cancelled or replaced, and its signal has to say which, so we read the job's row.
+   */
   async #abortReplaced(
     attempts: readonly LeasedAttempt[],
     rows: readonly RunningJob[],
@@ -296,7 +306,10 @@ export class WorkerLease {
     for (const [at, attempt] of missing.entries()) attempt.confirm(found[at]![0]?.state);
   }
 
-  /** A running job without an attempt is left over from a lost message or a restore. */
+  /**
+   * Hands over the jobs that the database lists as running on this worker, but that have no attempt
+   * here. That can happen after a lost message or a restore.
+   */
   #handOverStrayJobs(attempts: readonly LeasedAttempt[], rows: readonly RunningJob[]): void {
     const running = new Set([...attempts, ...this.attempts].map(({ row }) => nameOf(row)));
     for (const row of rows) {

@@ -28,7 +28,9 @@ export function toCheckpointed(
   // Going back to an earlier checkpoint doesn't postpone a stall either.
   if (recent.includes(hashed)) return { checkpoint, stalls_at: row.stalls_at };
   const recent_checkpoints = [...recent, hashed].slice(-RECENT_CHECKPOINTS_MAX).join(' ');
-  // A cycle that's too long to remember looks like progress, until it's back where the attempt started.
+  // A handler may cycle through more checkpoints than we remember, so that each one looks like
+  // progress. If it gets back to the checkpoint that this attempt started from, we restore the
+  // counts that the attempt started with.
   const { failures, crashes } = checkpoint === start.checkpoint ? start : PROGRESS;
   return { checkpoint, recent_checkpoints, failures, crashes };
 }

@@ -142,7 +142,10 @@ export class Results {
     );
   }
 
-  /** Whether the job, or the one that holds its ordering key, only needed a free worker when it was last read. */
+  /**
+   * Whether, at the last read, the job was only waiting for a free worker. It's also true if the
+   * job that holds its ordering key was waiting for one.
+   */
   isWaiting(job: JobIdentity): boolean {
     return this.#watches.get(identify(job))?.isWaiting === true;
   }

@@ -27,7 +27,10 @@ export async function readActivity(
   return { types: listTypes(all), ...summarizeActivity(samples, tables.now()) };
 }
 
-/** The chart only reaches back as far as every sample does. Otherwise the jobs that weren't read would look like a lull. */
+/**
+ * The chart only covers the time span that all the samples cover. Before that, some jobs weren't
+ * read, so the chart would show a lull that didn't happen.
+ */
 export function summarizeActivity(
   samples: readonly Sample<FinishedRow>[],
   nowMs: number,

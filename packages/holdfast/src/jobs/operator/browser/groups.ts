@@ -68,8 +68,9 @@ export interface Sample<Row> {
 type SampledRow<C extends Column> = Pick<JobRow, C | 'state' | 'name' | 'due_at' | 'id'>;
 
 /**
- * Reads the start of every group, and then keeps doubling the samples that reach back the least, until it has read enough rows.
- * That way all samples reach back about equally far, however busy each group is.
+ * Reads the newest jobs of every group. Then it keeps doubling the samples that cover the shortest
+ * time span, until it has read enough rows. That way all samples reach back about equally far,
+ * however busy each group is.
  */
 export async function readNewest<C extends Column>(
   tables: Tables,
@@ -105,7 +106,10 @@ export async function readNewest<C extends Column>(
   return samples;
 }
 
-/** Returns the partial sample that ends closest to now, and any others that don't reach at least twice as far. */
+/**
+ * Of the samples that may have more jobs to read, returns the one that covers the shortest time
+ * span, and any others that cover at most twice that span.
+ */
 function findShortest<S extends Sample<Pick<JobRow, 'due_at'>>>(
   samples: readonly S[],
   nowMs: number,

@@ -114,8 +114,10 @@ async function readEffects(tables: Tables, job: JobRow, limits: Limits): Promise
 }
 
 /**
- * Returns the expiry times to search back from. Finished effects are only indexed by when they expire, which is one retention period
- * after they finish. That's usually by the job's last update, but an operator can also resolve an effect long after its job stopped.
+ * Finished effects are only indexed by when they expire, which is one retention period after they
+ * finish. This returns the expiry times to search backward from. An effect has usually finished by
+ * the time of its job's last update, but an operator can also resolve it long after the job
+ * stopped.
  */
 function listExpiries(tables: Tables, job: JobRow): number[] {
   if (job.state === 'completed' && job.expires_at !== null)

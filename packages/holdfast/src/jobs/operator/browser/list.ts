@@ -119,7 +119,10 @@ function compareByTime(a: ReportedRow, b: ReportedRow): number {
   return a.due_at - b.due_at || compareBytes(a.name, b.name) || compareBytes(a.id, b.id);
 }
 
-/** Selects the group's jobs after the cursor. Within the cursor's millisecond, the job type decides which side a job is on. */
+/**
+ * Selects the group's jobs that come after the cursor. Jobs that are due in the same millisecond
+ * are sorted by type, so the group's type decides whether those were already listed.
+ */
 function continueGroup(
   group: Group,
   cursor: readonly Value[],
