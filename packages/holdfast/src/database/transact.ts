@@ -37,7 +37,8 @@ export async function transact<T>(
   let round: Round | undefined;
   try {
     for (let retries = 0; ; retries++) {
-      // A call with a row can wait forever, but it starts over once a minute.
+      // A call that's fenced by a row may have no time limit, but each round lasts at most a minute
+      // before the call starts over.
       if (row && !round) call.waitMs = Math.min(state.untilMs - clock.now(), WAIT_MS);
       round ??= new Round(call, request);
       const result = await round.attempt(guardedBody, state.stalls);

@@ -12,7 +12,8 @@ export function createTexts<Tx>(
     lock: (key) => run((tx) => adapter.lockMark(tx, key)),
     evictOlder(grants) {
       const wanted = inKeyOrder(grants.map((grant) => ({ key: markKey(grant), grant })));
-      // Don't ask for a grace period, because `withLock` would give up its leases before it's over.
+      // Evict older holders without a grace period, because `withLock` would give up its leases
+      // before that period was over.
       return run(async (tx) => adapter.lockMarks?.(tx, wanted, 0));
     },
     read: (key) => run((tx) => adapter.readMark(tx, key)),

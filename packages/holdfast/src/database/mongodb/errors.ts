@@ -23,7 +23,10 @@ const NETWORK_ERRORS = [
   'MongoServerSelectionError',
 ];
 
-/** Conflicts over a collection have the same codes as conflicts over a document, so only the message tells them apart. */
+/**
+ * Matches the message of a conflict that was caused by creating or changing a collection. The error
+ * code doesn't help, because it's the same as for a conflict over a document.
+ */
 const CATALOG_CONFLICT = /namespace .* is already in use|catalog changes/i;
 
 export function hasCode(error: unknown, ...codes: number[]): boolean {

@@ -47,8 +47,9 @@ interface SessionRecord extends TransactionId {
   /** Null if the application started the transaction, because it doesn't send keep-alives. */
   readonly idleMs: number | null;
   /**
-   * The database users that don't need to abort this transaction again. It's tracked per user
-   * because other users' transactions always look finished.
+   * The database users that have already tried to abort this transaction, and don't need to try
+   * again. It's tracked per user because a transaction always looks finished to any user but its
+   * owner.
    */
   readonly endedFor: readonly string[];
 }

@@ -107,7 +107,10 @@ export class MongoStore implements Store {
     return `MongoDB database "${this.#db.databaseName}"${me ? ` at ${me}` : ''}`;
   }
 
-  /** The primary's operation time increases with every write. Unlike `hello`, a read also reports it through `mongos`. */
+  /**
+   * Uses the primary's operation time as the ticket, since it increases with every write. We get it
+   * from a read, because `hello` doesn't report it through `mongos`.
+   */
   async #readTicket(): Promise<number> {
     const read = { find: tableName('jobs'), filter: { _id: '' }, singleBatch: true };
     const { t: seconds, i: increment } = Object(
@@ -118,7 +121,8 @@ export class MongoStore implements Store {
 
   async #runDurably(statement: TableStatement): Promise<unknown> {
     const { table } = statement;
-    // In version 6 of the driver, the client's `timeoutMS` would replace the short wait for a document.
+    // Turn off the client's `timeoutMS`. In version 6 of the driver, it would override our short
+    // timeout for a locked document.
     const settings = { ...DURABLE, ...(this.#db.client.options.timeoutMS && { timeoutMS: 0 }) };
     const collection = this.#db.collection<Document>(tableName(table), settings);
     const waitMs = realClock.now() < this.#laggingUntilMs ? LAGGING_WAIT_MS : ROW_WAIT_MS;

@@ -23,7 +23,10 @@ export async function failingStuckWrites<T>(db: Db, operations: () => Promise<T>
   }
 }
 
-/** After `drain`, the driver notices that the connection is closed. If its internals change, this does nothing. */
+/**
+ * Emits the `drain` event that the driver is waiting for, which makes it notice that the connection
+ * is closed. If the driver's internals change, this does nothing.
+ */
 function wakeClosedConnections(client: Foreign): void {
   for (const server of client.topology?.s?.servers?.values?.() ?? [])
     for (const connection of server.pool?.checkedOutConnections ?? [])

@@ -41,8 +41,9 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
     graceMs: number,
   ): Promise<Map<string, string | undefined>> {
     const rows = requests.map(({ key, grant }) => ({ key, holder: describeHolder(grant, tagged) }));
-    // Updating a row would pull it into the snapshot, so temporary rows identify the holder until
-    // we've checked that the snapshot is fresh.
+    // We can't write the holder into the marks' rows yet, because an update would pull those rows
+    // into the snapshot and hide whether it's stale. Until we've checked that, temporary rows
+    // identify the holder.
     const standIns = rows.map(({ key, holder }) => ({ key: standInKey(key), holder }));
     const locking = query(
       insertSql(

@@ -50,8 +50,8 @@ export function describeHolder(grant: LockGrant | undefined, tagged: Tagged): st
 }
 
 /**
- * Returns the key of a temporary row that identifies a holder that has locked a mark but can't
- * update it yet.
+ * Returns the key of a mark's stand-in row. That temporary row identifies a holder that has locked
+ * the mark but can't update it yet.
  */
 export function standInKey(key: string): string {
   return `-${key.slice(1)}`;

@@ -31,7 +31,10 @@ export interface Place {
 export const ROW_WAIT_SECONDS = 1;
 const NO_SUCH_CONNECTION = 1094;
 const KILL_DENIED = 1095;
-/** With `auto_increment`, an insert that waits for an open transaction would block unrelated inserts too. */
+/**
+ * Tickets come from the server's clock. With `auto_increment`, an insert that waits for an open
+ * transaction would block unrelated inserts too.
+ */
 const TICKET = `timestampdiff(microsecond, '1970-01-01', utc_timestamp(6))`;
 const SYNTAX: SqlSyntax = {
   quote: (column) => `\`${column}\``,
@@ -158,9 +161,11 @@ async function insertRows(place: Place, statement: Of<'insert'>): Promise<number
 }
 
 /**
- * Only `ignore` counts rows the same way with and without `FOUND_ROWS`. But it waits if the existing row is locked, which
- * happens during each commit of a job and each `store` of an effect. The subquery avoids that wait, but above
- * `read committed` it would lock a gap.
+ * Uses `insert ignore`, because it's the only form whose row count doesn't depend on the client's
+ * `FOUND_ROWS` flag. But it waits if the existing row is locked, which happens during each commit
+ * of a job and each `store` of an effect. For a single job or effect, a `not exists` subquery
+ * avoids that wait. We leave the subquery out in the application's own transaction, because it
+ * would take a gap lock at levels stricter than `read committed`.
  */
 function insertSql({ isAdopted }: Place, { table, rows }: Of<'insert'>): string {
   const sql = new TableSql(SYNTAX, table);

@@ -26,8 +26,9 @@ import type { Transaction } from './transaction.ts';
 
 const POLL_MS = 20;
 /**
- * How many times to defer to another caller that's inserting the same row. It's limited because a
- * paused process can keep the named lock for that insert even after it rolls back.
+ * How many times to give way to another caller that holds the named lock for inserting the same
+ * row. We need a limit because a paused process can keep that lock even after its insert has rolled
+ * back.
  */
 const GIVE_WAY_MAX = 100;
 

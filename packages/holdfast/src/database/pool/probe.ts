@@ -8,7 +8,10 @@ import { endedError, stuckPoolError } from '../errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { WAIT_MS } from '../transaction.ts';
 
-/** This is shorter than `WAIT_MS`, so that the calls that are queued behind a stuck callback don't time out. */
+/**
+ * How long the pool may go without a free connection before it counts as stuck. This is shorter
+ * than `WAIT_MS`, so that the calls that are queued behind a stuck callback don't time out.
+ */
 const STUCK_MS = 30_000;
 
 /** How many connections we've seen each pool hand out. */
@@ -36,17 +39,20 @@ export async function abortIfPoolIsStuck(
   database: Database,
   transaction: OpenTransaction,
 ): Promise<void> {
-  // The transaction has the only connection, so a probe would fail even if the callback were only slow.
+  // In a pool of one, this transaction has the only connection. A probe would always fail, so it
+  // couldn't tell a stuck callback from a slow one.
   if (database.dialect.poolSize === 1) return;
   const { keepAlive, signal } = transaction;
   const seen = watchCheckouts(database.dialect.pool);
   const before = { statements: keepAlive.statements, checkouts: seen.count };
   if (await probePool(database, STUCK_MS, signal)) return;
-  // If the pool has served someone else, the probe is only in a long queue, or its connection attempt hung.
+  // If the pool has handed out a connection in the meantime, it isn't stuck. The probe was just in
+  // a long queue, or its attempt to connect hung.
   const isStuck = keepAlive.statements === before.statements && seen.count === before.checkouts;
   if (!isStuck || transaction.phase !== 'open') return;
-  // The rollback frees a connection for the queries that are waiting. But `pg` would let our next transaction jump its queue and
-  // take that connection, so the slot stays empty until the pool has served a probe.
+  // The rollback frees a connection for the queries that are waiting for the pool. But `pg` would
+  // let our next transaction jump the queue and take that connection, so we run one transaction
+  // fewer until the pool has served a new probe.
   database.pool.withholdSlot(probePool(database, STUCK_MS));
   transaction.abort(stuckPoolError());
 }

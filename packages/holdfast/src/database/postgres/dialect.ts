@@ -115,8 +115,8 @@ class PostgresDialect implements Dialect, Server {
   }
 
   async hasBackend(schema = 'holdfast'): Promise<boolean> {
-    // The query doesn't escape the schema name, and a backend can't be installed under any other
-    // kind of name anyway.
+    // The query doesn't escape the schema name, so we only accept letters, digits, and underscores.
+    // A backend can't be installed under any other name anyway.
     return /^\w+$/.test(schema) && Boolean(await this.#evaluate(versionSql(schema)));
   }
 
@@ -128,8 +128,9 @@ class PostgresDialect implements Dialect, Server {
     const send = chooseSender(tx);
     const { token } = tokenCheck.grants[0]!;
     try {
-      // The database concatenates the two halves of this proof, so a query that was built but never
-      // run can't pass the check.
+      // We look for "accepted" followed by the token in the result. The database concatenates those
+      // two parts, so the full string isn't in the SQL text. That way, a query object that was
+      // built but never run can't pass the check.
       const result = await send(
         `select pg_catalog.concat('accepted', ${tokenCheckSql(tokenCheck)}) as proof`,
       );

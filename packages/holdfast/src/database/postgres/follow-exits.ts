@@ -1,6 +1,7 @@
 /**
- * Lets the guard's own statements leave the async context of a `follow` call. The exits are process-wide, because a guard
- * without the plugin can be called inside another guard's `follow`, even from a second copy of Holdfast.
+ * Lets the guard's own statements leave the async context of a `follow` call. The functions that do
+ * this are shared by the whole process, because a guard without the plugin can be called inside
+ * another guard's `follow`, even from a second copy of Holdfast.
  */
 
 interface Exits {

@@ -101,7 +101,10 @@ export function takeJobsJson(statement: Statement, bytesMax: number): string | u
   });
 }
 
-/** Returns one typed call for the statements that start a job's transaction or a `withIdempotencyKey`, and `undefined` for any others. */
+/**
+ * The statements that open a job's transaction or a `withIdempotencyKey` call can be replaced by a
+ * single SQL function call. This returns that call, or `undefined` for any other statements.
+ */
 export function openingSql(opening: readonly Statement[], idleMs: number): string | undefined {
   const [first, write, ...others] = opening;
   if (first?.kind !== 'hold' || others.length > 0) return undefined;

@@ -21,7 +21,7 @@ export class PostgresLocks implements TransactionLocks {
   readonly #context: ClientContext;
   readonly #evaluate: (expression: string) => Promise<ResultText>;
   readonly #holder: string;
-  /** A fork, because the system's generator is too slow to call for every transaction. */
+  /** Forked from the system's random generator, which is too slow to call for every transaction. */
   readonly #random: Random;
   /** All calls share a single lookup of the backend. */
   #locating: Promise<unknown> | undefined;
@@ -81,7 +81,8 @@ export class PostgresLocks implements TransactionLocks {
     const location = await backend.locate?.();
     if (!location) return await this.#rejectCopy((await backend.status()).backendId);
     const { schema, backendId, role, server } = location;
-    // A copy of a database has the same backend ID, so only the running server can tell the two apart.
+    // A copy of a database has the same backend ID as the original. To tell them apart, we check
+    // that the guard and the backend are connected to the same running server.
     if ((await this.#evaluate(SERVER_ID)) !== server) {
       const hasRestarted = (await backend.locate!())!.server !== server;
       return await (hasRestarted ? this.#pin() : this.#rejectCopy(backendId));
