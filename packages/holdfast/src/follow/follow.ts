@@ -83,8 +83,9 @@ export async function follow<T>(
       const grants = await fence(host, call, names ? { leases: names } : { verifyGrants });
       const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
       await predecessors.waitFor(grants, patienceMs / 2, call.signal);
-      // A newer attempt may have held the lock before we did. After this check, it would have to
-      // take the lock from us.
+      // Check that this attempt still owns its job, because a newer attempt may have held and
+      // released the lock before we got it. Any attempt that starts after this check has to take
+      // the lock from us.
       await attempt?.ensureCurrent();
       hasStarted = true;
       const running = call.inHoldSpan(() => run(host, call, { grants, callback, subjectSignal }));

@@ -9,7 +9,8 @@ import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import { errorMessage, HoldfastError, withOutcome } from '../model/errors.ts';
 
 /**
- * A check's result only arrives with its statement's, which can be slow. After this long, we assume
+ * How long to wait for pending fencing checks once the callback has returned. A check's result only
+ * arrives along with the result of its statement, which can be slow, so after this long we assume
  * that the check has run.
  */
 const CHECK_MS_MAX = 1_000;
@@ -68,8 +69,8 @@ export class Follower {
       const result = await callback();
       if (!this.mayWrite()) throw this.stopped.reason;
       this.#result = 'succeeded';
-      // Wait for pending checks, or releasing the lock could make a write fail that the callback
-      // didn't await.
+      // The callback may have sent a write without awaiting it. Wait for that write's check, which
+      // could fail if we released the lock first.
       if (this.#checks.size > 0)
         await waitAtMost(this.#verifier.clock, CHECK_MS_MAX, Promise.all(this.#checks));
       return result;

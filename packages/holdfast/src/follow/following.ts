@@ -119,7 +119,8 @@ export class PostgresFollowing implements Following {
         `${select} where coalesce(${checks.map(({ sql }) => sql)}) is null`,
       );
       if (result !== undefined) return result;
-      // The missing row doesn't say which follower was replaced. That one must fail even if it swallows this error.
+      // A missing row means that a check failed, but not which one. We run each check again,
+      // because the follower that was replaced must fail even if its callback swallows this error.
       await Promise.all(checks.map(async (check) => check.settle?.(await this.#ask(check.sql))));
       throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRejection();
     } catch (error) {
@@ -149,7 +150,8 @@ export class PostgresFollowing implements Following {
       };
     };
     const findReplacement = async (): Promise<Replacement | undefined> => {
-      // A successor terminates our connection a moment before it replaces the follower, and it locks the mark before either step.
+      // A successor locks the mark, terminates our connection, and only then replaces this
+      // follower. Wait for it to unlock the mark, or we could ask too early.
       await this.#ask(awaitMarksSql(follower.grants));
       const rejection = await this.#ask(sql);
       return rejection ? JSON.parse(rejection) : undefined;

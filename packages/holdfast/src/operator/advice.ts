@@ -182,7 +182,10 @@ export function countNoun(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
 }
 
-/** Changes whenever a job starts an attempt or changes state, which is when a retry or restart would have a different meaning. */
+/**
+ * Returns a string that changes whenever the job starts an attempt or changes state. We use it to
+ * reject a retry or restart if the job has changed since the operator saw it.
+ */
 export function describeVersion({ state, attempts }: JobReport): string {
   return `${state} ${attempts}`;
 }

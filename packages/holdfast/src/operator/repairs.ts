@@ -100,8 +100,9 @@ export async function requireEffect(
 }
 
 /**
- * Unlike the methods of `Jobs`, this doesn't wait for a pending `onFailure` handler. The job frees its keys when that handler
- * commits, so the operator's confirmations would be about a different situation.
+ * Retries, restarts, or cancels one job. Unlike the methods of `Jobs`, this doesn't wait for a
+ * pending `onFailure` handler. The job frees its keys when that handler commits, so the risks could
+ * then differ from the ones that the operator confirmed.
  */
 export async function repairJob(
   database: JobOperations,

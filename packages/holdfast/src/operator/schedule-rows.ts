@@ -79,7 +79,7 @@ export function fromDatabaseRun(run: ScheduledRunReport): RunRow {
   return {
     id,
     state: describeState(run),
-    // After `onFailure` has run, these times are that handler's.
+    // Once `onFailure` has run, the start and end times describe that handler instead of the run.
     tookMs: hasEnded && !run.failureHandler ? updatedAtMs - startedAtMs : undefined,
     holder,
     notes: joinNotes(

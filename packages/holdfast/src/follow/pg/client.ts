@@ -82,7 +82,11 @@ export class WatchedClient {
   #status: 'I' | 'T' | 'E';
   /** The current or most recent transaction. A standalone statement counts as a transaction. */
   #transaction: OpenTransaction = { scope: undefined };
-  /** The rules of the checked transaction, until the server reports that it has finished. That includes its commit. */
+  /**
+   * The rules that apply to the current checked transaction. We keep them until the server reports
+   * that the transaction has finished, so they're also told if the connection is lost during the
+   * commit.
+   */
   #unfinished: readonly Rule[] = [];
   /**
    * `null` if the server didn't return an ID. The client is then treated as connected to every

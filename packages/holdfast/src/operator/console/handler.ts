@@ -111,7 +111,11 @@ export async function serveFile({ method }: Request, file: string): Promise<Resp
   return new Response(await readAsset(file), { headers: { 'content-type': type } });
 }
 
-/** Another origin can only send our header after a preflight. The other checks hold even if a CORS layer allows that preflight. */
+/**
+ * Rejects requests that come from another site. A page on another origin can only send our custom
+ * header after a CORS preflight. We also check `Sec-Fetch-Site` and `Origin`, in case the
+ * application's CORS middleware allows that preflight.
+ */
 function ensureSameSite({ headers, url }: Request): void {
   const site = headers.get('sec-fetch-site');
   if (!headers.has(CONSOLE_HEADER) || (site ?? 'same-origin') !== 'same-origin')

@@ -46,7 +46,8 @@ export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey>
   const gaps: string[] = [];
   const incomplete: SurveyPart[] = [];
   let unlisted: readonly string[] = [];
-  // Use a single page on etcd, where every page of queues reads all the keys after it too.
+  // On etcd, each page of queues also reads all the keys that come after it, so we ask for
+  // everything in one page.
   const pageLength = backend.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
   const readAll = async <T extends Queue | StoredRecord>(
     what: SurveyPart,
