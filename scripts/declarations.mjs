@@ -8,10 +8,10 @@ import { ENTRY_POINTS } from './workspaces.mjs';
 const ALL = join('.cache', 'declarations');
 const IMPORT = /(?:from |import[ (])['"](\.[^'"]*)\.ts['"]/g;
 
-/** Resolves to the error output, or `undefined` on success. */
-export async function buildDeclarations() {
+/** Passes `flags` to the compiler. Resolves to the error output, or `undefined` on success. */
+export async function buildDeclarations(...flags) {
   rmSync(ALL, { recursive: true, force: true });
-  const error = await tool('tsc', '-p', 'tsconfig.build.json');
+  const error = await tool('tsc', '-p', 'tsconfig.build.json', ...flags);
   if (error !== undefined) return error;
   const reached = new Set(
     ENTRY_POINTS.map(({ source }) => relative('packages', source).replace(/ts$/, 'd.ts')),

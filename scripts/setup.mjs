@@ -45,14 +45,14 @@ export async function ensureInstalled() {
   await npm('ci', '.', paths);
 }
 
-/** Installs only what `npm start` needs, at the versions in the lockfile. */
-export async function ensureRunnable() {
+/** Installs only what `npm start` needs and any `extras`, at the versions in the lockfile. */
+export async function ensureRunnable(extras = []) {
   // Don't remove the development tools if they're already installed.
   if (existsSync('node_modules/vitest')) return await ensureInstalled();
   checkNode();
   const { devDependencies, workspaces } = readJson('package.json');
   const dependencies = Object.assign({}, ...PUBLISHED.map(({ manifest }) => manifest.dependencies));
-  for (const name of FOR_RUNNING) dependencies[name] = devDependencies[name];
+  for (const name of [...FOR_RUNNING, ...extras]) dependencies[name] = devDependencies[name];
   const names = Object.keys(dependencies);
   const paths = names.map((name) => `node_modules/${name}`);
   if (areCurrent(paths)) return;

@@ -5,7 +5,8 @@ import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } fr
 import type { AddressInfo } from 'node:net';
 import { dirname } from 'node:path';
 import express from 'express';
-import { pack } from '../packed.mjs';
+import { buildConsole } from '../console.mjs';
+import { buildDeclarations } from '../declarations.mjs';
 import { readApiPages } from './api.ts';
 import { listSections, makeLlmsFiles } from './contents.ts';
 import { findDeadLinks, readBuiltFiles } from './dead-links.ts';
@@ -24,8 +25,10 @@ export async function buildSite(log: (line: string) => void): Promise<string[]> 
     npm('ci', '--ignore-scripts', '--no-audit', '--no-fund');
     cpSync(LOCK, INSTALLED_LOCK);
   }
-  log('Building the package…');
-  await pack();
+  log('Building the type declarations and the simulator…');
+  // Checking the types would require every database driver and framework to be installed.
+  const error = (await buildDeclarations('--noCheck')) ?? (await buildConsole());
+  if (error !== undefined) throw new Error(error);
   log('Generating the API reference…');
   npm('exec', 'typedoc');
   log('Building the pages…');
@@ -34,9 +37,11 @@ export async function buildSite(log: (line: string) => void): Promise<string[]> 
   return findDeadLinks(readBuiltFiles(BUILT));
 }
 
+/** VitePress shows a blank page if it gets the 404 page at a URL that it recognizes, such as `/guides/jobs` or `/guides/jobs/`. */
 export async function serveSite(port: number): Promise<{ origin: string; close(): void }> {
   const server = express()
-    .use(express.static(BUILT))
+    .use(express.static(BUILT, { extensions: ['html'] }))
+    .get(/\/([^/]+)\/$/, ({ params }, response) => response.redirect(`../${params[0]}.html`))
     .use((_, response) => response.status(404).sendFile('404.html', { root: BUILT }))
     .listen(port, '127.0.0.1');
   await once(server, 'listening');

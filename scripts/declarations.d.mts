@@ -1,0 +1,1 @@
+export function buildDeclarations(...flags: string[]): Promise<string | undefined>;
