@@ -65,15 +65,24 @@ export function describeEntryPoints(): string {
   const entries = listEntryPoints();
   return `# API reference
 
-These are the modules that you can import. On the documentation site (\`npm run site\`), each one links to a page generated from its types. In the repository, it links to the source.
+On the documentation site (\`npm run site\`), each type and module below links to its own page. In the repository, it links to the source.
 
-## Stable
+## Main types
+
+- [\`Holdfast\`](../../../packages/holdfast/src/database/holdfast.ts) is the object that \`createHoldfast\` returns. **Start here if you have a database.** It has \`withLock\`, \`defineJob\`, \`schedule\`, and \`election\`.
+- [\`JobHandle\`](../../../packages/holdfast/src/jobs/calls.ts) is what \`defineJob\` returns, and [\`Job\`](../../../packages/holdfast/src/jobs/calls.ts) is what a job's handler receives.
+- [\`LockClient\`](../../../packages/holdfast/src/client/client.ts) is what \`connect\` returns. It holds locks around any code, and doesn't need a database.
+- [\`Grant\`](../../../packages/holdfast/src/client/grant.ts) is a lock that you hold, along with its fencing token.
+- [\`Election\`](../../../packages/holdfast/src/client/primitives/election.ts) chooses one leader among your processes.
+- [\`HoldfastError\`](../../../packages/holdfast/src/model/errors.ts) is what Holdfast throws, and it has an [error code](../errors.md).
+
+## Stable modules
 
 These modules [follow semver](../../stability.md), except for any exports, methods, and options that are marked as experimental.
 
 ${tabulate(entries.filter(({ isStable }) => isStable))}
 
-## Experimental
+## Experimental modules
 
 These modules may change in a minor release.
 

@@ -1,4 +1,4 @@
-/** Generates one API reference page per entry point from the published type declarations. */
+/** Generates the API reference's Markdown from the published type declarations. */
 import { PUBLIC_ENTRY_POINTS } from '../scripts/workspaces.mjs';
 
 export default {
@@ -8,7 +8,8 @@ export default {
   placeInternalsInOwningModule: true,
   useCustomAnchors: true,
   out: '.cache/api',
-  router: 'module',
+  router: 'member',
+  membersWithOwnFile: ['Class', 'Interface', 'TypeAlias'],
   flattenOutputFiles: true,
   readme: 'none',
   skipErrorChecking: true,
@@ -34,5 +35,10 @@ export default {
   classPropertiesFormat: 'table',
   typeAliasPropertiesFormat: 'table',
   typeDeclarationFormat: 'table',
-  tableColumnSettings: { hideInherited: true, hideModifiers: true, hideOverrides: true },
+  tableColumnSettings: {
+    hideDefaults: true,
+    hideInherited: true,
+    hideModifiers: true,
+    hideOverrides: true,
+  },
 };

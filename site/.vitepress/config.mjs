@@ -59,7 +59,7 @@ export default defineConfig({
   },
   transformPageData({ relativePath, frontmatter }) {
     if (relativePath.startsWith('reference/api/'))
-      Object.assign(frontmatter, { outline: [2, 3], pageClass: 'api' });
+      Object.assign(frontmatter, { outline: [2, 3], pageClass: 'api', prev: false, next: false });
   },
   themeConfig: {
     logo: { src: '/icon.svg', alt: '' },

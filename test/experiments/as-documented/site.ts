@@ -13,6 +13,8 @@ const VIEWED = [
   'reference/commands',
   'benchmarks',
   'examples/seats/index',
+  'reference/api/holdfast',
+  'reference/api/types/Holdfast',
 ];
 
 /** Terms that people search for, and the page that has to be among the first three results. */
@@ -26,6 +28,7 @@ const SEARCHES = {
   quorum: '/production/three-machines',
   'split brain': '/production/three-machines',
   MANET: '/systems',
+  'unit test': '/guides/testing',
   debounce: '/guides/delays-and-ordering',
   'threshold signatures': '/guides/threshold-signatures',
 };
@@ -50,6 +53,7 @@ export const experiment: Experiment = {
       'late write': await playLateWrite(visit),
       'search and reference': await search(visit),
       'textbook terms': await searchForTerms(visit),
+      'URLs without .html': await openShortUrls(visit),
       simulator: await runSimulator(visit),
     };
     for (const route of VIEWED) {
@@ -127,7 +131,7 @@ async function search(visit: Visit): Promise<boolean> {
   const { page } = visit;
   for (const [words, route] of [
     ['redlock', '/from/redlock'],
-    ['idleTimeout', '/reference/api/postgres'],
+    ['idleTimeout', '/reference/api/types/PostgresHoldfastOptions'],
   ] as const) {
     await page.getByRole('button', { name: 'Search' }).click();
     await page.locator('#localsearch-input').fill(words);
@@ -152,6 +156,15 @@ async function searchForTerms({ page, faults }: Visit): Promise<boolean> {
       faults.push(`"${term}" finds ${links.join(', ')} instead of ${route}`);
     }
     await page.keyboard.press('Escape');
+  }
+  return faults.length === before;
+}
+
+async function openShortUrls({ page, origin, faults }: Visit): Promise<boolean> {
+  const before = faults.length;
+  for (const path of ['/guides/jobs', '/guides/jobs/', '/examples/seats']) {
+    await page.goto(origin + path, { waitUntil: 'networkidle' });
+    if (!(await page.locator('.vp-doc h1').isVisible())) faults.push(`${path} is blank`);
   }
   return faults.length === before;
 }
