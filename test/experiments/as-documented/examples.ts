@@ -39,7 +39,7 @@ export const experiment: Experiment = {
     const results: Record<string, string> = { types: typeErrors === undefined ? 'held' : 'FAILED' };
     const control: Record<string, string> = {};
 
-    const work = async (queue: ExampleStory[]): Promise<void> => {
+    const runQueue = async (queue: ExampleStory[]): Promise<void> => {
       for (let story = queue.shift(); story; story = queue.shift()) {
         [results[story.name], control[story.name]] = await judge(context, story);
       }
@@ -50,8 +50,8 @@ export const experiment: Experiment = {
     const inTurn = chosen.filter(({ hasHosts, needs }) => hasHosts || needs?.chromium);
     const others = chosen.filter((story) => !inTurn.includes(story));
     await Promise.all([
-      work(inTurn).then(() => work(others)),
-      ...Array.from({ length: SIDE_BY_SIDE }, () => work(others)),
+      runQueue(inTurn).then(() => runQueue(others)),
+      ...Array.from({ length: SIDE_BY_SIDE }, () => runQueue(others)),
     ]);
     return { ok: !Object.values(results).includes('FAILED'), results, control };
   },

@@ -150,13 +150,13 @@ async function runMatching(
 async function shareOut<Item, Result>(
   copies: readonly Copy[],
   items: readonly Item[],
-  work: (copy: Copy, item: Item) => Promise<Result>,
+  callback: (copy: Copy, item: Item) => Promise<Result>,
 ): Promise<Result[]> {
   const left = items.values();
   const results: Result[] = [];
   await Promise.all(
     copies.map(async (copy) => {
-      for (const item of left) results.push(await work(copy, item));
+      for (const item of left) results.push(await callback(copy, item));
     }),
   );
   return results;

@@ -74,12 +74,12 @@ async function simulate(
       return new LockClient(interruptible, { clock, random, holder, ttl, log: () => {} });
     },
   };
-  const finish = async <T>(work: Promise<T>): Promise<T> => {
+  const finish = async <T>(promise: Promise<T>): Promise<T> => {
     let settled = false;
     const done = (): void => {
       settled = true;
     };
-    work.then(done, done);
+    promise.then(done, done);
     for (await nextTurn(); !settled; await nextTurn()) {
       // Wait one more turn of the event loop, because a client yields once while it's closing.
       await nextTurn();
@@ -88,7 +88,7 @@ async function simulate(
       if (next === undefined) throw new Error('the work waits, and no timer is set');
       clock.advanceTo(next);
     }
-    return await work;
+    return await promise;
   };
   const [warm, cold, closing, opening] = ['warm', 'cold', 'closing', 'opening'].map((name) =>
     outage.connect(name),
@@ -99,15 +99,15 @@ async function simulate(
   await finish(sleep(clock, 1_000));
   const fault = interruptible.inject(() => VERDICTS[mode]);
   if (mode === 'refuses') interruptible.cutStreams();
-  let unanswered = 1;
-  void Promise.allSettled([interruptible.status()]).then(() => unanswered--);
+  let pendingCalls = 1;
+  void Promise.allSettled([interruptible.status()]).then(() => pendingCalls--);
   const begunMs = clock.now();
   const lateMs = await finish(measureLimits(outage, [warm!, cold!]));
   const closeMs = await finish(measureClose(outage, [closing!, opening!]));
   // A call without a timeout should wait out the whole outage, and then succeed.
   const patient = cold!.acquire('free');
   await finish(sleep(clock, begunMs + OUTAGE_MS - clock.now()));
-  const pending = unanswered;
+  const pending = pendingCalls;
   fault.uninstall();
   if (fault.hits <= 1) outage.violate('no request of a client met the outage');
   await finish(patient.then((grant) => grant.release()));

@@ -79,9 +79,9 @@ function runBackend(
   { isChosen, record, control }: Recorder,
 ): Promise<void> {
   return withBackend(context, kind, async (backend, inner) => {
-    const run = async ({ name, run: work }: Case): Promise<void> => {
+    const run = async ({ name, run: runCase }: Case): Promise<void> => {
       await using scene = new Scene(inner, backend, kind);
-      await record(`${kind}: ${name}`, work(scene));
+      await record(`${kind}: ${name}`, runCase(scene));
     };
     const runControl = async (): Promise<void> => {
       await using scene = new Scene(inner, backend, kind);

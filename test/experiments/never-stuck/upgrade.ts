@@ -155,8 +155,8 @@ async function upgradeUnmarked(world: World) {
   await waitForProgress(world);
   await world.migrate('unmarked');
   const grants = await world.count('select count(*) from seen');
-  const hasGoneOn = async () => (await world.count('select count(*) from seen')) > grants + 10;
-  await eventually(hasGoneOn, 'more grants', PATIENCE_MS);
+  const hasMoreGrants = async () => (await world.count('select count(*) from seen')) > grants + 10;
+  await eventually(hasMoreGrants, 'more grants', PATIENCE_MS);
   const fallen = await world.count(FALLEN_TOKENS);
   return { 'fallen tokens': fallen, broke: fallen > 0 };
 }

@@ -128,7 +128,7 @@ async function clickDuringFaults(shop: Shop, random: Random): Promise<Operator> 
   return operator;
 }
 
-async function clickDuring(operator: Operator, work: Promise<unknown>): Promise<void> {
-  const ended = work.then(() => true);
+async function clickDuring(operator: Operator, promise: Promise<unknown>): Promise<void> {
+  const ended = promise.then(() => true);
   while (!(await Promise.race([ended, pause(CLICK_EVERY_MS)]))) await operator.actAtRandom();
 }

@@ -37,7 +37,7 @@ export const experiment: Experiment = {
       {},
     ];
     const verdicts = { holds: true, broke: true };
-    const work = async () => {
+    const runTasks = async () => {
       for (let task = tasks.shift(); task; task = tasks.shift()) {
         const { findings, summary } = await runTask(context, task);
         const { failure } = findings;
@@ -53,7 +53,7 @@ export const experiment: Experiment = {
         }
       }
     };
-    await Promise.all(Array.from({ length: PROCESSES }, work));
+    await Promise.all(Array.from({ length: PROCESSES }, runTasks));
     const ranControls = Object.keys(control).length > 0;
     return {
       ok: verdicts.holds && verdicts.broke,

@@ -102,7 +102,7 @@ async function outcome(
   });
   let done = false;
   const seen: Record<string, string> = {};
-  const work = sequence(clock, clients[0]!, clients[1]!, seen)
+  const running = sequence(clock, clients[0]!, clients[1]!, seen)
     .catch((error: unknown) => {
       seen.failed = String(error);
     })
@@ -114,7 +114,7 @@ async function outcome(
     clock.advanceTo(clock.nextAlarmAt() ?? GIVE_UP_MS);
     await settle();
   }
-  if (done) await work;
+  if (done) await running;
   else seen.failed = 'the sequence did not finish';
   const all = { prefix: '', limit: 1_000 };
   seen.keys = (await backend.records(all)).items.map(({ key }) => key).join(' ');

@@ -16,7 +16,7 @@ import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { startChild } from '../support/child.ts';
 import { CLIENTS, type Setting, TAKEOVERS, type Tally } from './follow/takeovers.ts';
 
-interface Answer {
+interface ReplicaReport {
   readonly tallies: readonly Tally[];
   readonly isPatched: boolean;
 }
@@ -45,10 +45,10 @@ export const experiment: Experiment = {
     for (const client of context.options.clients?.toString().split(',') ?? Object.keys(CLIENTS)) {
       // The control runs in a separate process, because `follow` and some libraries patch `pg`
       // permanently.
-      const run = async (side: 'follow' | 'control'): Promise<Answer> => {
+      const run = async (side: 'follow' | 'control'): Promise<ReplicaReport> => {
         const program = new URL('follow/replica.ts', import.meta.url);
         const args = [client, side, JSON.stringify(settings), String(context.seed)];
-        return (await startChild<Answer>(context, program, args))[1];
+        return (await startChild<ReplicaReport>(context, program, args))[1];
       };
       const [fenced, unfenced] = await Promise.all([run('follow'), run('control')]);
       for (const [at, tally] of fenced.tallies.entries())
@@ -72,7 +72,7 @@ function hasHeld({ takeovers, lost, refused, requests, faults }: Tally): boolean
   );
 }
 
-function summarize({ tallies, isPatched }: Answer): string {
+function summarize({ tallies, isPatched }: ReplicaReport): string {
   const sum = (key: Exclude<keyof Tally, 'faults'>) =>
     tallies.reduce((total, one) => total + one[key], 0);
   const faults = tallies.flatMap((one) => one.faults).length;

@@ -290,12 +290,12 @@ function bookTogether(world: World): Promise<Seen[]> {
       idleTimeout: IDLE_MS,
     });
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
-    const work = (tx: unknown) => book(orm, tx, booking);
+    const callback = (tx: unknown) => book(orm, tx, booking);
     // Stagger the requests, because postgres.js 4 can hang if it sends plain statements through
     // PgBouncer at the same moment.
-    const unguarded = (i: number) => pause(i * 300).then(() => work(orm.client));
+    const unguarded = (i: number) => pause(i * 300).then(() => callback(orm.client));
     const requests = [1, 2, 3].map((i) =>
-      isGuarded ? holdfast.withLock(seat, work) : unguarded(i),
+      isGuarded ? holdfast.withLock(seat, callback) : unguarded(i),
     );
     return (await Promise.all(requests)).sort();
   });
@@ -312,9 +312,11 @@ function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Se
       if (successor === 'lease')
         await world.locks.withLock(seat, (grant) => holdfast.withFence(grant, bookFirst));
       else await holdfast.withLock(seat, bookFirst);
-      const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
+      const callback = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
       try {
-        await (isGuarded ? holdfast.withFence(old, work, { lock: seat }) : work(orm.client));
+        await (isGuarded
+          ? holdfast.withFence(old, callback, { lock: seat })
+          : callback(orm.client));
         return 'sold';
       } catch (error) {
         if (!HoldfastError.is(error)) throw error;
@@ -339,9 +341,9 @@ async function pauseHolder(world: World): Promise<Seen[]> {
   const outcomes = nextMessage<string[]>(child);
   let successors = 0;
   return await compare(world, 'paused', async (shop, seat, isGuarded) => {
-    const work = (tx: unknown) => book(shop.orm, tx, { seat, customer: 'new' });
+    const callback = (tx: unknown) => book(shop.orm, tx, { seat, customer: 'new' });
     const result = await shop.holdfast
-      .withLock(seat, work, { waitTimeout: '20s' })
+      .withLock(seat, callback, { waitTimeout: '20s' })
       .catch(describeFailure);
     if (++successors === 2 * shops.length) child.kill('SIGCONT');
     const late = (await outcomes)[shops.indexOf(shop)];

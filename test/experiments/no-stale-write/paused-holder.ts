@@ -85,12 +85,12 @@ async function runPhase(
   const workers: Worker[] = [];
   const done: Entry[] = [];
   const failures = new Map<string, number>();
-  let refused = 0;
+  let rejected = 0;
   let onWorking: ((worker: Worker) => void) | undefined;
   const onMessage = (worker: Worker, message: WorkerMessage): void => {
     if (message.type === 'working') onWorking?.(worker);
     else if (message.type === 'done') done.push(message);
-    else if (message.type === 'refused') refused++;
+    else if (message.type === 'refused') rejected++;
     else failures.set(message.message, (failures.get(message.message) ?? 0) + 1);
   };
   try {
@@ -126,7 +126,7 @@ async function runPhase(
       seconds,
       'times stopped': stopped,
       'acknowledged effects': done.length,
-      'stale writes rejected': refused,
+      'stale writes rejected': rejected,
       ...verdict,
     };
   } finally {

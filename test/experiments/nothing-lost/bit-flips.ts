@@ -95,21 +95,21 @@ class Flipper {
       const damaged = Buffer.from(sound);
       damaged[bit >>> 3]! ^= 1 << (bit & 7);
       writeFileSync(file, damaged);
-      const answer = await this.#reader.ask(mode, this.#path);
+      const reply = await this.#reader.ask(mode, this.#path);
       writeFileSync(file, sound);
-      note(tally, answer, expected);
-      const isFine = answer === expected || answer.startsWith('refused') || mode === 'careless';
-      if (!isFine) this.#context.log(`  ${name}, bit ${bit}: ${answer}`);
+      note(tally, reply, expected);
+      const isFine = reply === expected || reply.startsWith('refused') || mode === 'careless';
+      if (!isFine) this.#context.log(`  ${name}, bit ${bit}: ${reply}`);
     }
     return tally;
   }
 }
 
-function note(tally: Tally, answer: string, expected: string): void {
+function note(tally: Tally, reply: string, expected: string): void {
   tally.flips++;
-  if (answer === expected) tally.right++;
-  else if (answer.startsWith('read')) tally.wrong++;
-  else if (answer.startsWith('refused')) tally.refused++;
+  if (reply === expected) tally.right++;
+  else if (reply.startsWith('read')) tally.wrong++;
+  else if (reply.startsWith('refused')) tally.refused++;
   else tally.ended++;
 }
 
@@ -173,17 +173,17 @@ class Reader {
   ask(mode: Mode, path: string): Promise<string> {
     const child = this.#alive();
     return new Promise((resolve) => {
-      const answer = (line: string): void => {
+      const reply = (line: string): void => {
         child.off('exit', ended);
-        this.#lines?.off('line', answer);
+        this.#lines?.off('line', reply);
         resolve(line);
       };
       const ended = (): void => {
         this.#child = undefined;
-        answer('ended');
+        reply('ended');
       };
       child.once('exit', ended);
-      this.#lines!.once('line', answer);
+      this.#lines!.once('line', reply);
       child.stdin!.write(`${mode} ${path}\n`);
     });
   }

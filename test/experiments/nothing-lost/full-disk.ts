@@ -26,7 +26,7 @@ import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts
 import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
-import type { Command, Counts, Work } from './durability/full-disk-load.ts';
+import type { Command, Counts, Workload } from './durability/full-disk-load.ts';
 
 const DISK_MIB = 64;
 const KINDS = ['tmpfs', 'ext4'] as const;
@@ -165,7 +165,7 @@ class Trial {
    * Makes the last round long enough to fill the journal's first segment and keep writing after
    * that.
    */
-  #lastRound(): Pick<Work, 'forMs' | 'goal'> {
+  #lastRound(): Pick<Workload, 'forMs' | 'goal'> {
     if (this.#context.long) return { forMs: 30_000 };
     const segment = this.#kind === 'ext4' ? 1 : 2;
     return { forMs: COMMAND_MS_MAX / 2, goal: { deletes: DELETES_MIN, segment } };
@@ -218,7 +218,7 @@ function add(sums: Record<string, number>, counts: Counts): void {
 /** Controls the child process that has the store open. */
 class Load {
   readonly #child: ChildProcess;
-  #answer: ((counts: Counts | Error) => void) | undefined;
+  #onResponse: ((counts: Counts | Error) => void) | undefined;
 
   private constructor(
     program: string,
@@ -231,8 +231,8 @@ class Load {
     this.#child.stdin!.on('error', () => {});
     createInterface({ input: this.#child.stdout! }).on('line', (line) => {
       const [kind, rest = ''] = [line.split(' ', 1)[0]!, line.slice(line.indexOf(' ') + 1)];
-      if (kind === 'done') this.#answer?.(JSON.parse(rest) as Counts);
-      else if (kind === 'e') this.#answer?.(new Error(rest));
+      if (kind === 'done') this.#onResponse?.(JSON.parse(rest) as Counts);
+      else if (kind === 'e') this.#onResponse?.(new Error(rest));
       else onAck(kind, Number(rest));
     });
   }
@@ -250,10 +250,10 @@ class Load {
 
   ask(command: Command): Promise<Counts> {
     this.#child.stdin!.write(`${JSON.stringify(command)}\n`);
-    const answer = this.#next();
+    const response = this.#next();
     // Avoid an unhandled rejection if the process is killed before it responds.
-    answer.catch(() => {});
-    return answer;
+    response.catch(() => {});
+    return response;
   }
 
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {
@@ -261,7 +261,7 @@ class Load {
   }
 
   async kill(): Promise<void> {
-    this.#answer = undefined;
+    this.#onResponse = undefined;
     if (this.#child.exitCode !== null || this.#child.signalCode !== null) return;
     const closed = new Promise((resolve) => this.#child.once('close', resolve));
     this.#child.kill('SIGKILL');
@@ -274,10 +274,10 @@ class Load {
         () => reject(new Error(`the process didn't respond within ${COMMAND_MS_MAX / 1_000} s`)),
         COMMAND_MS_MAX,
       );
-      this.#answer = (answer) => {
+      this.#onResponse = (response) => {
         clearTimeout(alarm);
-        if (answer instanceof Error) reject(answer);
-        else resolve(answer);
+        if (response instanceof Error) reject(response);
+        else resolve(response);
       };
     });
   }

@@ -27,7 +27,7 @@ interface Group {
   readonly name: string;
   readonly children: readonly ChildProcess[];
   readonly events: Event[];
-  lateWritesRefused: number;
+  staleWritesRejected: number;
 }
 
 const FAULTS: Record<string, (cluster: Cluster, leaders: readonly Event[]) => Promise<void>> = {
@@ -109,7 +109,7 @@ export const experiment: Experiment = {
 async function startGroup(context: Context, name: string, args: string[]): Promise<Group> {
   const start = async () => (await startChild(context, CANDIDATE, [name, ...args]))[0];
   const children = await Promise.all([start(), start(), start()]);
-  const group: Group = { name, children, events: [], lateWritesRefused: 0 };
+  const group: Group = { name, children, events: [], staleWritesRejected: 0 };
   for (const child of children)
     child.on('message', (event: CandidateEvent) => group.events.push({ ...event, child, group }));
   return group;
@@ -155,7 +155,7 @@ async function writeLate({ group, child, token }: Event): Promise<string> {
     'the late write',
     (event, at) => at >= from && event.token === token && event.type !== 'lost',
   );
-  if (type === 'refused') group.lateWritesRefused++;
+  if (type === 'refused') group.staleWritesRejected++;
   return `${group.name}, token ${token} after ${next.token}: ${type}`;
 }
 
@@ -168,7 +168,7 @@ async function waitFor(
   return events.find(matches)!;
 }
 
-async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Pool) {
+async function summarize({ name, events, staleWritesRejected }: Group, pool: pg.Pool) {
   const tokens = events.filter(({ type }) => type === 'elected').map(({ token }) => token);
   const { value, writes } = (await pool.query('select * from counters where name = $1', [name]))
     .rows[0];
@@ -176,7 +176,7 @@ async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Po
     terms: tokens.length,
     'tokens increase': tokens.every((token, at) => token > (tokens[at - 1] ?? 0)),
     updates: writes as number,
-    'stale writes rejected': lateWritesRefused,
+    'stale writes rejected': staleWritesRejected,
     'lost updates': writes - value,
   };
 }
@@ -215,13 +215,13 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
  * new tokens until we set `tokenOffset`.
  */
 async function rebuild(cluster: Cluster, pool: pg.Pool): Promise<Results> {
-  const enter = async (tokenOffset: number): Promise<number> => {
+  const writeFenced = async (tokenOffset: number): Promise<number> => {
     await using locks = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
     await using holdfast = await createHoldfast(pool, { locks });
     return await locks.withLock('rebuilt', (grant) => holdfast.withFence(grant, () => grant.token));
   };
-  const before = await enter(0);
+  const before = await writeFenced(0);
   await cluster.build();
-  await assert.rejects(enter(0), { code: 'stale-token' });
-  return { 'token before the rebuild': before, 'token with the offset': await enter(1e14) };
+  await assert.rejects(writeFenced(0), { code: 'stale-token' });
+  return { 'token before the rebuild': before, 'token with the offset': await writeFenced(1e14) };
 }

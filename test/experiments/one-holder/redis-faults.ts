@@ -90,7 +90,7 @@ class Trials {
   readonly #harm: Record<Side, Record<string, number>> = { holdfast: {}, redlock: {} };
   readonly #backendIds = new Set<string | undefined>();
   #tokensFallen = 0;
-  #writesRefused = 0;
+  #writesRejected = 0;
 
   constructor(context: Context, pool: pg.Pool) {
     this.#context = context;
@@ -116,9 +116,9 @@ class Trials {
     await fault.heal?.();
     await this.#finish(fleet, fault.name + this.suffix);
     const events = fleet.takeEvents();
-    const refused = events.filter(({ type }) => type === 'refused').length;
-    assert(refused > 0, `${fault.name}: the guard did not refuse the delayed write`);
-    this.#writesRefused += refused;
+    const rejected = events.filter(({ type }) => type === 'refused').length;
+    assert(rejected > 0, `${fault.name}: the guard did not refuse the delayed write`);
+    this.#writesRejected += rejected;
     this.#tokensFallen += this.#noteGrants(events).filter((token) => token <= highest).length;
   }
 
@@ -133,7 +133,7 @@ class Trials {
       ok: isUnharmed && this.#tokensFallen === 0 && this.#backendIds.size === 1 && broke,
       results: {
         ...holdfast,
-        'stale writes rejected': this.#writesRefused,
+        'stale writes rejected': this.#writesRejected,
         'tokens that did not rise': this.#tokensFallen,
         'backend IDs': [...this.#backendIds].join(', '),
       },
@@ -154,8 +154,8 @@ class Trials {
     await fleet.waitFor('written', WRITES);
     for (const side of SIDES) {
       const query = 'select from runs where side = $1 and second > $2';
-      const hasTicked = async () => (await this.#pool.query(query, [side, second])).rowCount !== 0;
-      await eventually(hasTicked, `a run with ${side} after ${name}`, RECOVERY_MS_MAX);
+      const hasRun = async () => (await this.#pool.query(query, [side, second])).rowCount !== 0;
+      await eventually(hasRun, `a run with ${side} after ${name}`, RECOVERY_MS_MAX);
       const harm = this.#harm[side];
       const { rows } = await this.#pool.query(HARM, [side]);
       for (const [kind, total] of Object.entries<number>(rows[0])) {

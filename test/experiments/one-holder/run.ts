@@ -37,7 +37,7 @@ const STARTS_AT_ONCE = 6;
 const START_MS_MAX = 600_000;
 const HOUR_SECONDS = 3_600;
 /** A shell script that records its PID and then runs forever, ignoring SIGTERM. */
-const WORK = `trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.5; done`;
+const ENDLESS_SCRIPT = `trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.5; done`;
 const INCREMENT = 'n=$(cat number); sleep 0.01; echo $((n + 1)) > number';
 
 type Fault = 'SIGSTOP' | 'SIGKILL';
@@ -105,7 +105,7 @@ async function begin(context: Context, name: string, url: string, start: Start):
   const directory = join(context.scratch, name);
   const pidFile = join(directory, 'pid');
   mkdirSync(directory, { recursive: true });
-  const holder = start(directory, url, WORK);
+  const holder = start(directory, url, ENDLESS_SCRIPT);
   context.cleanup(() => {
     holder.kill('SIGKILL');
     if (existsSync(pidFile) && isRunning(directory)) process.kill(pidIn(directory), 'SIGKILL');

@@ -201,12 +201,12 @@ async function makeFaults(
   return { made, ...(longTransaction && { longTransaction }) };
 }
 
-async function besideTransaction(url: string, work: () => Promise<void>): Promise<Period> {
+async function besideTransaction(url: string, callback: () => Promise<void>): Promise<Period> {
   const client = await connectPostgres(url);
   try {
     await client.query('begin isolation level repeatable read; select pg_current_xact_id()');
     const fromMs = performance.now();
-    await work();
+    await callback();
     // The commit fails if the transaction didn't stay open the whole time.
     await client.query('commit');
     return { fromMs, toMs: performance.now() };

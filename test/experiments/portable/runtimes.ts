@@ -77,14 +77,14 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
     }
   }
   const tried = 2 * chosen.length;
-  const refused = outcomes.filter(
+  const rejected = outcomes.filter(
     ({ late, guarded }) => late === 'stale-token' && guarded === 'second',
   );
   const lost = outcomes.filter(({ control }) => control === 'late');
   const broke = lost.length === tried;
   return {
-    ok: refused.length === tried && broke,
-    results: { runtimes: chosen.length, 'late writes': tried, refused: refused.length },
+    ok: rejected.length === tried && broke,
+    results: { runtimes: chosen.length, 'late writes': tried, refused: rejected.length },
     control: { broke, 'updates lost': lost.length },
   };
 }

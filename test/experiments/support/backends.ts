@@ -27,16 +27,16 @@ export interface RunningBackend {
   readonly losses?: readonly string[];
 }
 
-type Engines = Readonly<Record<string, (context: Context) => Promise<RunningBackend>>>;
+type BackendStarters = Readonly<Record<string, (context: Context) => Promise<RunningBackend>>>;
 
-const DURABLE_BACKENDS: Engines = {
+const DURABLE_BACKENDS: BackendStarters = {
   directory: async ({ scratch }) => ({ url: await mkdtemp(join(scratch, 'locks-')), faults: {} }),
   postgres: startPrimary,
   pgbouncer: startPooler,
   etcd: startCluster,
 };
 
-const BACKENDS: Engines = {
+const BACKENDS: BackendStarters = {
   ...DURABLE_BACKENDS,
   redis: (context) => startRedisPrimary(context, 'redis'),
   valkey: (context) => startRedisPrimary(context, 'valkey'),
@@ -82,7 +82,7 @@ export function chooseBackends(
 export async function withBackend<T>(
   outer: Context,
   target: string,
-  work: (backend: RunningBackend, context: Context) => Promise<T>,
+  callback: (backend: RunningBackend, context: Context) => Promise<T>,
 ): Promise<T> {
   const start = BACKENDS[target];
   if (!start && !/[:/]/.test(target))
@@ -94,7 +94,7 @@ export async function withBackend<T>(
   outer.cleanup(cleanUp);
   const context: Context = { ...outer, cleanup: (step) => steps.push(step) };
   try {
-    return await work(start ? await start(context) : { url: target, faults: {} }, context);
+    return await callback(start ? await start(context) : { url: target, faults: {} }, context);
   } finally {
     await cleanUp();
   }
@@ -216,7 +216,7 @@ export async function findLeader(members: readonly Etcd[]): Promise<Etcd> {
 
 async function isLeader({ url }: Etcd): Promise<boolean> {
   const metrics = await fetch(`${url}/metrics`).then(
-    (answer) => answer.text(),
+    (response) => response.text(),
     () => '',
   );
   return metrics.includes('etcd_server_is_leader 1');

@@ -33,9 +33,9 @@ export function nextMessage<T>(child: ChildProcess): Promise<T> {
 
 /** Sends a message to a child process, and returns its response. */
 export async function ask<T>(child: ChildProcess, message: string): Promise<T> {
-  const answer = nextMessage<T>(child);
+  const response = nextMessage<T>(child);
   child.send(message);
-  return answer;
+  return response;
 }
 
 /** Returns a quantile of the values. For example, a `share` of 0.5 gives the median. */

@@ -10,16 +10,16 @@ interface AnyMessage {
 
 export class HostWorker<Order, Message extends AnyMessage> {
   readonly process: ChildProcess;
-  readonly #answers = new Map<string, PromiseWithResolvers<Message>>();
+  readonly #responses = new Map<string, PromiseWithResolvers<Message>>();
 
   private constructor(child: ChildProcess, receive: (message: Message) => void) {
     this.process = child;
     child.on('message', (message: Message) => {
-      this.#answers.get(message.type)?.resolve(message);
+      this.#responses.get(message.type)?.resolve(message);
       receive(message);
     });
     child.once('exit', () => {
-      for (const { reject } of this.#answers.values()) reject(new Error('a worker has ended'));
+      for (const { reject } of this.#responses.values()) reject(new Error('a worker has ended'));
     });
   }
 
@@ -42,15 +42,15 @@ export class HostWorker<Order, Message extends AnyMessage> {
 
   /** Sends a command, and waits for the next message of the given type. */
   ask<T extends Message['type']>(order: Order, type: T): Promise<Message & { readonly type: T }> {
-    const answer = this.#next(type);
+    const response = this.#next(type);
     this.process.send(order as object);
-    return answer as Promise<Message & { readonly type: T }>;
+    return response as Promise<Message & { readonly type: T }>;
   }
 
   #next(type: string): Promise<Message> {
-    const answer = Promise.withResolvers<Message>();
-    this.#answers.set(type, answer);
-    return answer.promise;
+    const response = Promise.withResolvers<Message>();
+    this.#responses.set(type, response);
+    return response.promise;
   }
 }
 

@@ -51,7 +51,7 @@ export async function startHosts(context: Context, size: number): Promise<HostCl
  */
 export async function isolated<T>(
   context: Context,
-  work: (context: Context) => Promise<T>,
+  callback: (context: Context) => Promise<T>,
 ): Promise<T> {
   const undo: (() => unknown)[] = [];
   const cleanUp = async (): Promise<void> => {
@@ -61,7 +61,7 @@ export async function isolated<T>(
   context.cleanup(cleanUp);
   try {
     const scratch = mkdtempSync(join(context.scratch, 'part-'));
-    return await work({ ...context, scratch, cleanup: (step) => undo.push(step) });
+    return await callback({ ...context, scratch, cleanup: (step) => undo.push(step) });
   } finally {
     await cleanUp();
   }

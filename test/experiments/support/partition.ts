@@ -10,10 +10,10 @@ export interface CuttableProxy {
   readonly port: number;
   cut(): void;
   /** Keeps delivering requests, but holds back their responses. */
-  cutAnswers(): void;
+  cutResponses(): void;
   /** Starts holding back responses as soon as a client sends this text. */
-  cutAnswersAfter(text: string): void;
-  readonly areAnswersCut: boolean;
+  cutResponsesAfter(text: string): void;
+  readonly areResponsesCut: boolean;
   heal(): void;
   /** Closes all connections, and discards the data that was held back. */
   reset(): void;
@@ -24,11 +24,11 @@ export async function startCuttableProxy(
   targetPort: number,
 ): Promise<CuttableProxy> {
   const sockets = new Set<Socket>();
-  const answering = new Set<Socket>();
+  const upstreams = new Set<Socket>();
   let connected = true;
   let trigger: string | undefined;
-  const cutAnswers = (): void => {
-    for (const socket of answering) socket.pause();
+  const cutResponses = (): void => {
+    for (const socket of upstreams) socket.pause();
   };
   const forward = (socket: Socket, other: Socket): void => {
     sockets.add(socket);
@@ -43,12 +43,12 @@ export async function startCuttableProxy(
   const server = createServer((near) => {
     const far = createConnection(targetPort, '127.0.0.1');
     near.on('data', (chunk) => {
-      if (trigger && chunk.includes(trigger)) cutAnswers();
+      if (trigger && chunk.includes(trigger)) cutResponses();
     });
     forward(near, far);
     forward(far, near);
-    answering.add(far);
-    far.once('close', () => answering.delete(far));
+    upstreams.add(far);
+    far.once('close', () => upstreams.delete(far));
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -62,12 +62,12 @@ export async function startCuttableProxy(
       connected = false;
       for (const socket of sockets) socket.pause();
     },
-    cutAnswers,
-    cutAnswersAfter: (text) => {
+    cutResponses,
+    cutResponsesAfter: (text) => {
       trigger = text;
     },
-    get areAnswersCut() {
-      return [...answering].some((socket) => socket.isPaused());
+    get areResponsesCut() {
+      return [...upstreams].some((socket) => socket.isPaused());
     },
     heal: () => {
       connected = true;

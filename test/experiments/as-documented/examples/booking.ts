@@ -49,7 +49,7 @@ export const story = defineStory({
     await page.getByRole('button', { name: 'B4' }).click();
     app.say(String(await page.getByText('is yours').textContent()), 'ben');
     await all.resume();
-    const answer = new URL((await late).url).searchParams.get('result');
+    const result = new URL((await late).url).searchParams.get('result');
 
     await page.goto(third);
     await page.getByRole('button', { name: 'Run it now' }).click();
@@ -66,7 +66,7 @@ export const story = defineStory({
     await page.getByText('nightly-report').first().waitFor();
     return {
       'guests on seat B4': guests.split(', ').sort().join(', '),
-      'response to Adelheid': String(answer),
+      'response to Adelheid': String(result),
       'reports from one run': reports,
       'console without a login': (await fetch(`${third}/admin/locks`)).status,
     };

@@ -71,13 +71,13 @@ export const story = defineStory({
     await ben.printed(/is waiting/);
     const carl = app.start('carl', 'sign.ts carl', { env: { HOLDFAST_URL: urlOf(others) } });
     await carl.printed(/is waiting/);
-    network.cutAnswersAfter(LOCK);
+    network.cutResponsesAfter(LOCK);
     const anna = app.start('anna', 'sign.ts anna', {
       env: { HOLDFAST_URL: urlOf([network, ...others]) },
     });
     const annasToken = await findToken(locks, 'anna');
     const bensToken = await findToken(locks, 'ben');
-    const isResponseLost = network.areAnswersCut && !anna.output.includes('is waiting');
+    const isResponseLost = network.areResponsesCut && !anna.output.includes('is waiting');
     await doomed!.kill();
     network.reset();
     app.say("has stored anna's request, but its leader is killed before she hears back", 'etcd');

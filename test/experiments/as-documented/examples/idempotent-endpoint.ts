@@ -38,13 +38,13 @@ export const story = defineStory({
     await lost;
     await app.serve('blue', 'server.ts');
     await eventually(async () => (await sumUp()) > 0, 'the row of the payment', PATIENCE_MS);
-    const answers = await Promise.all([500, 500, 5].map(pay));
-    const [first, second] = await Promise.all(answers.map((answer) => answer.text()));
+    const responses = await Promise.all([500, 500, 5].map(pay));
+    const [first, second] = await Promise.all(responses.map((response) => response.text()));
     await provider.stop();
     return {
       charges: provider.output.match(/charges/g)!.length,
       'cents stored': await sumUp(),
-      statuses: answers.map(({ status }) => status).join(),
+      statuses: responses.map(({ status }) => status).join(),
       'same response': first === second,
     };
   },

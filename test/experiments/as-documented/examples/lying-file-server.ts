@@ -48,20 +48,20 @@ export const story = defineStory({
       `${JSON.parse(app.read('package.json')).scripts.sequencer} --listen ${sequencer}`,
     );
     app.env.SEQUENCER_URL = `http://${sequencer}`;
-    const answers = new Map<string, string>();
+    const recorded = new Map<string, string>();
     const replaying = createServer(async (request, response) => {
       const body = await text(request);
       const question = String(JSON.parse(body).keys);
-      if (!answers.has(question)) {
+      if (!recorded.has(question)) {
         const headers = { 'content-type': String(request.headers['content-type']) };
-        const answer = await fetch(`http://${sequencer}${request.url}`, {
+        const upstream = await fetch(`http://${sequencer}${request.url}`, {
           method: 'POST',
           headers,
           body,
         });
-        answers.set(question, await answer.text());
+        recorded.set(question, await upstream.text());
       }
-      response.end(answers.get(question));
+      response.end(recorded.get(question));
     });
     const yesterday = { SEQUENCER_URL: await listen(context, replaying) };
     await app.run('shop', 'shop.ts 42 unpaid');

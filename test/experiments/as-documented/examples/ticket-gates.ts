@@ -18,9 +18,9 @@ export const story = defineStory({
     await app.serve('office', 'office.ts');
     let writes = 0;
     const lossy = createServer(({ url, method, headers }, response) => {
-      request(office + url, { method, headers, agent: false }, (answer) => {
+      request(office + url, { method, headers, agent: false }, (upstream) => {
         if (method === 'PUT' && ++writes === 1) response.destroy();
-        else answer.pipe(response.writeHead(answer.statusCode!, answer.headers));
+        else upstream.pipe(response.writeHead(upstream.statusCode!, upstream.headers));
       }).end();
     });
     const env = { OFFICE_URL: await listen(context, lossy) };

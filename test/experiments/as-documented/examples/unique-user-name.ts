@@ -30,11 +30,11 @@ export const story = defineStory({
         env: { HOLDFAST_URL: `etcd://127.0.0.1:${backendPort}` },
       });
       return async (name: keyof typeof owners): Promise<void> => {
-        const answer = await fetch(`${url}/accounts/${name}-of-${city}/name/${name}`, {
+        const response = await fetch(`${url}/accounts/${name}-of-${city}/name/${name}`, {
           method: 'PUT',
         });
-        app.say(`"${name}" ${await answer.text()}`, city);
-        if (answer.ok) owners[name].add(city);
+        app.say(`"${name}" ${await response.text()}`, city);
+        if (response.ok) owners[name].add(city);
       };
     };
     const [berlin, rome] = [await open('berlin', network.port), await open('rome', port)];

@@ -83,8 +83,8 @@ function minuteOf(seed: number): Setup {
   };
 }
 
-function secondsOf(work: () => void): number {
+function secondsOf(callback: () => void): number {
   const before = process.cpuUsage().user;
-  work();
+  callback();
   return (process.cpuUsage().user - before) / 1e6;
 }

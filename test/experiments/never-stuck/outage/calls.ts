@@ -2,12 +2,12 @@
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import type { WaitOptions } from '../../../../packages/holdfast/src/client/limits.ts';
 
-export type Call = (client: LockClient, limits: WaitOptions) => Promise<unknown>;
+export type ClientCall = (client: LockClient, limits: WaitOptions) => Promise<unknown>;
 
 const release = async (grant: Promise<{ release(): Promise<void> } | undefined>): Promise<void> =>
   (await grant)?.release();
 
-export const CALLS: Readonly<Record<string, Call>> = {
+export const CALLS: Readonly<Record<string, ClientCall>> = {
   'lock.acquire': (locks, limits) => release(locks.acquire('a', limits)),
   'lock.run': (locks, limits) => locks.withLock('a', () => {}, limits),
   'locks.acquire': (locks, limits) => release(locks.acquire(['a', 'b'], limits)),
@@ -40,7 +40,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
 };
 
 /** Calls that don't take a timeout. They must give up by themselves within 2 s. */
-export const TRIES: Readonly<Record<string, Call>> = {
+export const TRY_CALLS: Readonly<Record<string, ClientCall>> = {
   'lock.tryAcquire': (locks) => release(locks.tryAcquire('a')),
   'locks.tryAcquire': (locks) => release(locks.tryAcquire(['a', 'b'])),
   'semaphore.tryAcquire': (locks) => release(locks.semaphore('a', 2).tryAcquire()),

@@ -5,7 +5,7 @@
 import { type Clock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { CALLS, type Call, TRIES } from './calls.ts';
+import { CALLS, type ClientCall, TRY_CALLS } from './calls.ts';
 
 const WAIT_MS = 1_000;
 const TRY_MS = 2_000;
@@ -31,9 +31,9 @@ export async function measureLimits(
 ): Promise<number> {
   const { clock, toleranceMs, violate } = outage;
   let latest = 0;
-  const one = async (name: string, work: Promise<unknown>, limitMs: number): Promise<void> => {
+  const one = async (name: string, promise: Promise<unknown>, limitMs: number): Promise<void> => {
     const sinceMs = clock.now();
-    const error = await work.then(
+    const error = await promise.then(
       () => undefined,
       (thrown: unknown) => thrown,
     );
@@ -45,20 +45,23 @@ export async function measureLimits(
       violate(`${name} ended with ${error ?? 'a success'}`);
     }
   };
-  const works: Promise<void>[] = [];
-  const each = (calls: Readonly<Record<string, Call>>, run: (name: string, call: Call) => void) => {
+  const checks: Promise<void>[] = [];
+  const each = (
+    calls: Readonly<Record<string, ClientCall>>,
+    run: (name: string, call: ClientCall) => void,
+  ) => {
     for (const [name, call] of Object.entries(calls)) run(name, call);
   };
   for (const client of clients) {
     each(CALLS, (name, call) => {
-      works.push(one(`${name}, wait`, call(client, { waitTimeout: WAIT_MS }), WAIT_MS));
+      checks.push(one(`${name}, wait`, call(client, { waitTimeout: WAIT_MS }), WAIT_MS));
       const controller = new AbortController();
       clock.wakeAt(clock.now() + WAIT_MS, () => controller.abort());
-      works.push(one(`${name}, signal`, call(client, { signal: controller.signal }), WAIT_MS));
+      checks.push(one(`${name}, signal`, call(client, { signal: controller.signal }), WAIT_MS));
     });
-    each(TRIES, (name, call) => works.push(one(name, call(client, {}), TRY_MS)));
+    each(TRY_CALLS, (name, call) => checks.push(one(name, call(client, {}), TRY_MS)));
   }
-  await Promise.all(works);
+  await Promise.all(checks);
   return latest;
 }
 
@@ -84,7 +87,7 @@ export async function measureClose(
 /** Checks that every call works again on the clients that were open during the outage. */
 export async function checkRecovery(outage: Outage, clients: readonly LockClient[]): Promise<void> {
   for (const client of clients) {
-    for (const [name, call] of Object.entries({ ...CALLS, ...TRIES })) {
+    for (const [name, call] of Object.entries({ ...CALLS, ...TRY_CALLS })) {
       await call(client, { waitTimeout: 20_000 }).catch((error: unknown) =>
         outage.violate(`${name} after the outage: ${error}`),
       );

@@ -37,8 +37,8 @@ export const GROUPS: readonly (readonly Case[])[] = [
   [
     { name: 'no second connection', backends: TWO_CONNECTIONS, run: denySecondConnection },
     { name: 'one connection from the start', backends: ['postgres'], run: limitRole },
-    { name: 'no right to notifications', backends: ['postgres'], run: refuseListen },
-    { name: 'no right to notifications', backends: REDIS, run: refuseChannels },
+    { name: 'no right to notifications', backends: ['postgres'], run: denyListen },
+    { name: 'no right to notifications', backends: REDIS, run: denyChannels },
     {
       name: 'first connection silently dropped',
       backends: [...TWO_CONNECTIONS, 'etcd'],
@@ -61,14 +61,18 @@ export const GROUPS: readonly (readonly Case[])[] = [
  * Queues `waiter` between a healthy holder and another healthy client, and then releases the lock.
  * Returns how long it took until both waiting clients had run their callbacks.
  */
-async function handOver(scene: Scene, waiter: LockClient, fault?: () => unknown): Promise<number> {
+async function measureHandoff(
+  scene: Scene,
+  waiter: LockClient,
+  fault?: () => unknown,
+): Promise<number> {
   const release = await scene.hold();
   const first = await scene.enqueue(waiter);
   const second = await scene.enqueue(await scene.connect());
   await pause(500);
   await fault?.();
   await release();
-  return await measure(Promise.all([first.work, second.work]));
+  return await measure(Promise.all([first.finished, second.finished]));
 }
 
 export async function isStuckWithoutNotices(scene: Scene): Promise<boolean> {
@@ -94,7 +98,7 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   // so on a busy machine, rejecting every new connection would cause a full outage.
   proxy.connectionsMax = 1;
   proxy.cut(1);
-  const ms = await handOver(scene, waiter);
+  const ms = await measureHandoff(scene, waiter);
   assert(proxy.refused > 0 && proxy.connections === 1, 'no connection was refused');
   return ms;
 }
@@ -111,7 +115,7 @@ async function limitRole(scene: Scene): Promise<number> {
   );
   url.username = 'scarce';
   const pool = new pg.Pool({ connectionString: url.href, max: 1 });
-  const ms = await handOver(scene, await scene.connect(pool));
+  const ms = await measureHandoff(scene, await scene.connect(pool));
   await assert.rejects(
     pool.query('select 1'),
     { code: '53300' },
@@ -120,9 +124,9 @@ async function limitRole(scene: Scene): Promise<number> {
   return ms;
 }
 
-async function refuseListen(scene: Scene): Promise<number> {
+async function denyListen(scene: Scene): Promise<number> {
   const { pool, hits } = poolWithoutListen(scene.backend.url, 'refused');
-  const ms = await handOver(scene, await scene.connect(pool));
+  const ms = await measureHandoff(scene, await scene.connect(pool));
   assert(hits() > 0, 'the client did not try to listen');
   return ms;
 }
@@ -131,7 +135,7 @@ async function refuseListen(scene: Scene): Promise<number> {
  * Denies access to Redis's pub/sub channels. One client lacks the permission when it connects, and
  * another loses it afterward.
  */
-async function refuseChannels(scene: Scene): Promise<string> {
+async function denyChannels(scene: Scene): Promise<string> {
   const admin = new Redis(scene.backend.url);
   scene.context.cleanup(() => admin.disconnect());
   const setChannels = (rule: string) =>
@@ -146,14 +150,14 @@ async function refuseChannels(scene: Scene): Promise<string> {
   const waiter = await scene.connect(url);
   await setChannels('resetchannels');
   await admin.call('ACL', 'LOG', 'RESET');
-  const ms = await handOver(scene, waiter);
+  const ms = await measureHandoff(scene, waiter);
   assert.match(String(await admin.call('ACL', 'LOG')), /channel/, 'no subscription was refused');
   return `refused at connect; taken later: ${ms} ms`;
 }
 
 async function dropConnection(scene: Scene, at: number): Promise<number> {
   const { proxy, url } = await scene.startProxy();
-  const ms = await handOver(scene, await scene.connect(url), async () => {
+  const ms = await measureHandoff(scene, await scene.connect(url), async () => {
     await eventually(() => proxy.connections > at, 'the connection');
     proxy.silence(at);
   });
@@ -166,16 +170,16 @@ async function freeze(scene: Scene): Promise<number> {
   const { proxy, url } =
     scene.kind === 'directory' ? { ...scene.backend, proxy: undefined } : await scene.startProxy();
   const child = await scene.startWorker('frozen', url, `${TTL_MS}`);
-  const { work } = await scene.enqueue(waiter);
+  const { finished } = await scene.enqueue(waiter);
   child.kill('SIGSTOP');
   const thawing = pause(FROZEN_MS);
   assert(proxy?.connections !== 0, 'no connection was dropped');
   proxy?.silence();
-  const ms = await measure(work);
+  const ms = await measure(finished);
   await thawing;
-  const answer = ask(child, 'try');
+  const response = ask(child, 'try');
   child.kill('SIGCONT');
-  const got = await within(answer, 'the thawed process');
+  const got = await within(response, 'the thawed process');
   assert(got === 'lost true true', `after the thaw, the grant and two tries: ${got}`);
   return ms;
 }
@@ -188,18 +192,18 @@ async function killProcess(child: ChildProcess): Promise<void> {
 async function kill(scene: Scene, step: string): Promise<number> {
   const waiter = await scene.connect();
   const child = await scene.startWorker('killed', scene.backend.url, `${TTL_MS}`, step);
-  const { work } = await scene.enqueue(waiter);
+  const { finished } = await scene.enqueue(waiter);
   await killProcess(child);
-  return await measure(work);
+  return await measure(finished);
 }
 
 async function killWaiter(scene: Scene): Promise<number> {
   const release = await scene.hold();
   const child = await scene.startWorker('killed', scene.backend.url, `${TTL_MS}`, 'after request');
-  const { work } = await scene.enqueue(await scene.connect());
+  const { finished } = await scene.enqueue(await scene.connect());
   await killProcess(child);
   await release();
-  return await measure(work);
+  return await measure(finished);
 }
 
 /**
@@ -225,9 +229,9 @@ async function crowd(scene: Scene): Promise<string> {
   const { url } = scene.backend;
   const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
   assert(grant.held, 'the holder has lost its lock');
-  const answer = nextMessage(child);
+  const response = nextMessage(child);
   void grant.release();
-  const ms = await measure(answer, DEFAULT_TTL_MS + 2_000);
-  assert((await answer) === 'held', 'the process with the waiters has lost another lock');
+  const ms = await measure(response, DEFAULT_TTL_MS + 2_000);
+  assert((await response) === 'held', 'the process with the waiters has lost another lock');
   return `${ms} ms with ${WAITERS.toLocaleString('en-US')} waiters`;
 }

@@ -46,7 +46,7 @@ process.send!('ready');
 await once(process, 'message');
 const woken = once(process, 'message');
 
-async function work(tx: unknown): Promise<void> {
+async function callback(tx: unknown): Promise<void> {
   await notes.write(tx, name, 'holder');
   // The successor doesn't overwrite this second row, so it shows whether the holder committed.
   await notes.write(tx, `${name} trace`, 'holder');
@@ -56,8 +56,8 @@ async function work(tx: unknown): Promise<void> {
 }
 
 const call =
-  holdfast?.withLock(name, work, options) ??
-  lockClient!.withLock(name, () => notes.transaction(work));
+  holdfast?.withLock(name, callback, options) ??
+  lockClient!.withLock(name, () => notes.transaction(callback));
 process.send!(
   await call.then(
     () => 'committed',

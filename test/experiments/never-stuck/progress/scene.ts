@@ -84,15 +84,15 @@ export class Scene implements AsyncDisposable {
    * Queues the client for the lock, and resolves once it's waiting. The returned `finished` promise
    * resolves after the client has acquired and released the lock.
    */
-  async enqueue(client: LockClient): Promise<{ readonly work: Promise<void> }> {
+  async enqueue(client: LockClient): Promise<{ readonly finished: Promise<void> }> {
     let hasJoined = false;
     const join = (): void => {
       hasJoined = true;
     };
-    const work = client.withLock(this.name, join, { onWait: join });
-    work.catch(join);
+    const finished = client.withLock(this.name, join, { onWait: join });
+    finished.catch(join);
     await eventually(() => hasJoined, 'the place in the queue');
-    return { work };
+    return { finished };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -105,8 +105,8 @@ export function releaseOption({ options }: Context): { readonly releaseInBackgro
 }
 
 /** Returns how long the promise takes to resolve. Throws if that's longer than `boundMs`. */
-export async function measure(work: Promise<unknown>, boundMs = BOUND_MS): Promise<number> {
+export async function measure(finished: Promise<unknown>, boundMs = BOUND_MS): Promise<number> {
   const beganMs = performance.now();
-  await within(work, 'the next waiter', boundMs);
+  await within(finished, 'the next waiter', boundMs);
   return Math.round(performance.now() - beganMs);
 }

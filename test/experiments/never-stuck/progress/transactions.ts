@@ -134,7 +134,7 @@ async function begin(child: ChildProcess): Promise<void> {
 }
 
 function wake(child: ChildProcess): Promise<string> {
-  const answer = ask<string>(child, 'commit');
+  const response = ask<string>(child, 'commit');
   child.kill('SIGCONT');
-  return within(answer, 'the thawed holder');
+  return within(response, 'the thawed holder');
 }

@@ -40,9 +40,9 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
       const stopping = async (...args: unknown[]): Promise<unknown> => {
         const what = method === 'apply' ? (args[0] as Batch).operations[0]!.type : method;
         await reach(`before ${what}`);
-        const answer = await call(...args);
+        const response = await call(...args);
         await reach(`after ${what}`);
-        return answer;
+        return response;
       };
       Object.assign(client.backend, { [method]: stopping });
     }

@@ -16,10 +16,13 @@ export interface Outcome {
 const url = process.argv[2]!;
 const report = (outcome: Outcome): void => void process.send!(outcome);
 
-async function attempt<T>(task: Outcome['task'], work: () => Promise<T>): Promise<T | undefined> {
+async function attempt<T>(
+  task: Outcome['task'],
+  callback: () => Promise<T>,
+): Promise<T | undefined> {
   const startMs = performance.now();
   try {
-    const result = await work();
+    const result = await callback();
     report({ task, ms: performance.now() - startMs });
     return result;
   } catch (error) {
@@ -29,9 +32,9 @@ async function attempt<T>(task: Outcome['task'], work: () => Promise<T>): Promis
   }
 }
 
-async function repeat(task: Outcome['task'], work: () => Promise<unknown>): Promise<never> {
+async function repeat(task: Outcome['task'], callback: () => Promise<unknown>): Promise<never> {
   for (;;) {
-    await attempt(task, work);
+    await attempt(task, callback);
     await pause(10);
   }
 }

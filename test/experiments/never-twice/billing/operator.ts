@@ -218,11 +218,11 @@ export class Operator {
       assert(code === 0 || code === EXIT.unavailable, `${words}: ${code} ${stderr}`);
       return code === 0;
     }
-    const isRefusal = (error: unknown) =>
+    const isRejection = (error: unknown) =>
       HoldfastError.is(error) && ['conflict', 'not-found'].includes(error.code);
     return await call(this.#holdfast).then(
       () => true,
-      (error) => (isRefusal(error) ? false : Promise.reject(error)),
+      (error) => (isRejection(error) ? false : Promise.reject(error)),
     );
   }
 

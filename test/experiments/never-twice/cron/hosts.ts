@@ -18,18 +18,18 @@ interface Moments {
 
 export async function compareHosts({ cleanup }: Context): Promise<Part> {
   const program = new URL('./moments.ts', import.meta.url).pathname;
-  const answers: Moments[] = [];
+  const responses: Moments[] = [];
   for (const TZ of HOSTS) {
     const child = fork(program, { execArgv: SOURCE_FLAGS, env: { ...process.env, TZ } });
     cleanup(() => child.kill('SIGKILL'));
-    answers.push(await nextMessage<Moments>(child));
+    responses.push(await nextMessage<Moments>(child));
   }
-  const lists = new Set(answers.map(({ hash }) => hash)).size;
-  const contradictions = answers.reduce((sum, one) => sum + one.contradictions, 0);
+  const lists = new Set(responses.map(({ hash }) => hash)).size;
+  const contradictions = responses.reduce((sum, one) => sum + one.contradictions, 0);
   return {
     ok: lists === 1 && contradictions === 0,
     results: {
-      'runs of a year in eight zones': answers[0]!.runs,
+      'runs of a year in eight zones': responses[0]!.runs,
       [`lists of them from ${HOSTS.length} hosts`]: lists,
       'contradictory answers': contradictions,
     },

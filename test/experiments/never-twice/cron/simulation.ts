@@ -50,8 +50,8 @@ export async function simulate(simulation: Simulation): Promise<SimulationResult
     drift: 0.05,
     conditions: faultAtStep === undefined ? badConditions(chance) : GOOD_CONDITIONS,
   });
-  const works = faultAtStep === undefined ? [100, 5_000, 15_000] : [100];
-  const bills = new Bills(works, simulation.isUnguarded ?? false);
+  const durationsMs = faultAtStep === undefined ? [100, 5_000, 15_000] : [100];
+  const bills = new Bills(durationsMs, simulation.isUnguarded ?? false);
   for (const process of world.processes)
     process.client.schedule('billing', CRON, (run) => bills.write(process, run));
   const failures = collectFailures(world.backend);
@@ -113,11 +113,11 @@ class Bills {
   readonly begun = new Set<string>();
   readonly takenOver = new Set<string>();
   #mark = 0;
-  readonly #worksMs: readonly number[];
+  readonly #durationsMs: readonly number[];
   readonly #isUnguarded: boolean;
 
-  constructor(worksMs: readonly number[], isUnguarded: boolean) {
-    this.#worksMs = worksMs;
+  constructor(durationsMs: readonly number[], isUnguarded: boolean) {
+    this.#durationsMs = durationsMs;
     this.#isUnguarded = isUnguarded;
   }
 
@@ -125,12 +125,12 @@ class Bills {
     this.begun.add(run.id);
     if (run.attempt > 1) this.takenOver.add(run.id);
     if (!this.#isUnguarded) {
-      this.#admit(run);
+      this.#checkToken(run);
       if (this.counts.has(run.id)) return;
     }
-    await sleep(process.clock, process.random.next() * process.random.pick(this.#worksMs));
+    await sleep(process.clock, process.random.next() * process.random.pick(this.#durationsMs));
     // Check the token and write the bill in one atomic step, as a transaction would.
-    if (!this.#isUnguarded) this.#admit(run);
+    if (!this.#isUnguarded) this.#checkToken(run);
     this.counts.set(run.id, (this.counts.get(run.id) ?? 0) + 1);
   }
 
@@ -138,7 +138,7 @@ class Bills {
    * Checks the fencing token like a guard. A real guard needs disk I/O, which doesn't work in
    * simulated time.
    */
-  #admit({ token, ensureHeld }: ScheduledRun): void {
+  #checkToken({ token, ensureHeld }: ScheduledRun): void {
     ensureHeld();
     if (token < this.#mark)
       throw new Error(

@@ -54,7 +54,7 @@ export async function strike(
   const { atMs, isInTransaction } = await victim.waitForBreakpoint();
   if (kind === 'SIGKILL') await victim.kill();
   if (kind === 'SIGTERM') await Promise.all([victim.terminate(), victim.signal('SIGCONT')]);
-  if (kind === 'lost answer') await loseAnswer(scene, victim, step);
+  if (kind === 'lost answer') await loseResponse(scene, victim, step);
   // On SQLite, nothing can abort a paused process's transaction, so there's no takeover. These
   // cases only prove that the pause does no damage.
   const blocksOthers = !scene.hasServer && isInTransaction && kind.endsWith('SIGSTOP');
@@ -69,7 +69,7 @@ export async function strike(
     : performance.now() - atMs;
 }
 
-async function loseAnswer({ place }: Scene, victim: Replica, step: string): Promise<void> {
+async function loseResponse({ place }: Scene, victim: Replica, step: string): Promise<void> {
   const proxy = victim.proxy!;
   const [write] = WRITE.exec(step)!;
   // On PostgreSQL, the update that claims jobs runs inside a stored routine called with "take

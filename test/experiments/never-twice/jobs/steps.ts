@@ -44,13 +44,13 @@ export class Steps {
   }
 
   /** Runs the callback as a named phase, whose start and end count as steps too. */
-  run<T>(phase: string, work: () => Promise<T>): Promise<T> {
+  run<T>(phase: string, callback: () => Promise<T>): Promise<T> {
     this.#firstTake = 'over';
     const context: { phase: string | undefined } = { phase };
     return this.#context.run(context, async () => {
       try {
         this.#reach(phase, 'start');
-        const result = await work();
+        const result = await callback();
         this.#reach(context.phase, 'end');
         return result;
       } finally {

@@ -8,8 +8,8 @@ import { within } from '#support/waiting.ts';
 const STUCK_MS = 120_000;
 const POLL_MS_MAX = 300;
 
-export function unlessStuck<T>(work: Promise<T>, what: string): Promise<T> {
-  return within(work, what, STUCK_MS);
+export function unlessStuck<T>(promise: Promise<T>, what: string): Promise<T> {
+  return within(promise, what, STUCK_MS);
 }
 
 /** Polls `find` until it returns a truthy value, and returns that value. */

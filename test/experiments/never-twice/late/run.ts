@@ -126,7 +126,7 @@ class Run {
   #owner: string | undefined;
   #counted = 0;
   #possiblyCounted = 0;
-  readonly #refusedValues = new Set<string>();
+  readonly #rejectedValues = new Set<string>();
   /** Clients that may own the unique name, because their claim failed with an unknown outcome. */
   readonly #possibleOwners = new Set<string>();
   #seatsSold = 0;
@@ -299,7 +299,7 @@ class Run {
     const cell = client.cell('cell');
     const version = this.#random.chance(0.5) ? 0 : ((await cell.get())?.version ?? 0);
     const set = await cell.compareAndSet(version, id, limits);
-    if (set === undefined) this.#refusedValues.add(id);
+    if (set === undefined) this.#rejectedValues.add(id);
     else if (this.#random.chance(0.5)) {
       await client.transact((transaction) => transaction.delete('cell'));
     }
@@ -322,7 +322,7 @@ class Run {
       if (name.includes('/unique/') && !this.#possibleOwners.has(JSON.parse(value).by)) {
         this.violate(`the name still belongs to ${value}`);
       }
-      if (name === 'cell' && this.#refusedValues.has(value)) {
+      if (name === 'cell' && this.#rejectedValues.has(value)) {
         this.violate(`${value} was set after it was refused`);
       }
       if (!name.includes('/counter/')) continue;

@@ -107,9 +107,9 @@ async function increment(
   const resource = toResource(name, job.orderingKey!);
   const run = { resource, id: job.id, attempt: job.attempt, startedAtMs: readDatabaseClock() };
   // The control writes in its own transaction instead of the job's. That's its only difference.
-  const route = async (work: (tx: unknown) => unknown) => {
-    if (isFenced) return work;
-    await steps.run('unfenced', () => inOwnTransaction(app, async (tx) => work(tx)));
+  const route = async (callback: (tx: unknown) => unknown) => {
+    if (isFenced) return callback;
+    await steps.run('unfenced', () => inOwnTransaction(app, async (tx) => callback(tx)));
     return () => {};
   };
   let counter = 0;
@@ -230,9 +230,9 @@ async function enqueueInTransaction(
  * Runs a plain transaction. It starts with a dummy write, because a SQLite transaction that reads
  * first fails instead of waiting for the write lock.
  */
-function inOwnTransaction({ notes }: Application, work: (tx: unknown) => Promise<unknown>) {
+function inOwnTransaction({ notes }: Application, callback: (tx: unknown) => Promise<unknown>) {
   return notes.transaction(async (tx) => {
     await notes.write(tx, `transaction#${randomUUID()}`, '');
-    await work(tx);
+    await callback(tx);
   });
 }

@@ -13,15 +13,15 @@ import { newJob } from './producers.ts';
 const POLL_MS = 1_000;
 /** Half a TTL and a poll, plus two seconds for running the next job on a busy machine. */
 const HANDOFF_MS_MAX = TTL_MS / 2 + POLL_MS + 2_000;
-const TRIES_MAX = 5;
+const ATTEMPTS_MAX = 5;
 
 /**
  * Injects the fault, and tries again if it hits the wrong request. That can happen because a
  * worker's poll looks like the dispatcher's query.
  */
 export async function crashBetweenJobs(scene: Scene, kind: Fault['kind']): Promise<Counts> {
-  for (let tries = 0; tries < TRIES_MAX; tries++) {
-    const tookMs = await measureHandoff(scene, `${scene.name}-${tries}`, kind);
+  for (let attempts = 0; attempts < ATTEMPTS_MAX; attempts++) {
+    const tookMs = await measureHandoff(scene, `${scene.name}-${attempts}`, kind);
     if (tookMs === undefined) continue;
     assert(tookMs <= HANDOFF_MS_MAX, `the next job finished after ${Math.round(tookMs)} ms`);
     return { [`next job after a ${kind} between jobs, ms`]: Math.round(tookMs) };

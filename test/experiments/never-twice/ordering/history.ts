@@ -9,13 +9,13 @@ import type { Fault } from '../jobs/faults.ts';
 import type { Scene } from '../jobs/scene.ts';
 import { type Change, type Entry, type NewJob, toResource } from './application.ts';
 
-export interface Call {
+export interface CallTiming {
   readonly calledAtMs: number;
   readonly returnedAtMs: number;
 }
 
 /** For a job in a transaction, `returnedAtMs` is when that transaction ended. */
-export interface Enqueued extends NewJob, Call {
+export interface Enqueued extends NewJob, CallTiming {
   readonly resource: string;
   readonly isCommitted: boolean;
   /** The jobs that came before this one in the same call. */
@@ -24,12 +24,12 @@ export interface Enqueued extends NewJob, Call {
 }
 
 /** A call that cancelled one job by `id`, or all jobs with an ordering key if `id` is undefined. */
-export interface Cancel extends Call {
+export interface Cancel extends CallTiming {
   readonly resource: string;
   readonly id: string | undefined;
 }
 
-export interface Retry extends Call {
+export interface Retry extends CallTiming {
   readonly id: string;
   readonly hadFailed: boolean;
 }
@@ -46,7 +46,7 @@ export interface Crash {
   readonly blocksDatabase: boolean;
 }
 
-export interface Hold extends Call {
+export interface Hold extends CallTiming {
   /** The keys on which no later job finished while the transaction was open. */
   readonly blocked: readonly string[];
 }
@@ -76,7 +76,10 @@ export class History {
     this.counts[event] = (this.counts[event] ?? 0) + 1;
   }
 
-  addJobs(jobs: readonly NewJob[], call: Pick<Enqueued, keyof Call | 'isCommitted' | 'change'>) {
+  addJobs(
+    jobs: readonly NewJob[],
+    call: Pick<Enqueued, keyof CallTiming | 'isCommitted' | 'change'>,
+  ) {
     for (const [at, job] of jobs.entries()) {
       const resource = toResource(job.name, job.options.orderingKey);
       const listedAfter = jobs.slice(0, at).map(({ id }) => id);
@@ -124,7 +127,7 @@ export function countLostUpdates({ resources }: Evidence): { updates: number; lo
   return { updates, lost };
 }
 
-export async function timeCall(call: () => Promise<unknown>): Promise<Call> {
+export async function timeCall(call: () => Promise<unknown>): Promise<CallTiming> {
   const calledAtMs = Date.now();
   await call();
   return { calledAtMs, returnedAtMs: Date.now() };

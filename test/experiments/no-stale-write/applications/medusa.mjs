@@ -24,7 +24,7 @@ test('20 locks are held at once, with a write under each', async () => {
   assert.equal(await countItems(keys), 20);
 });
 
-test('20 buyers get five pieces, and the others get the error of Medusa', async () => {
+test("five of 20 buyers get the five items in stock, and the rest get Medusa's error", async () => {
   const { id } = await inventory.createInventoryItems({ sku: 'scarce' });
   const level = { inventory_item_id: id, location_id: 'store' };
   await inventory.createInventoryLevels({ ...level, stocked_quantity: 5 });

@@ -89,12 +89,12 @@ async function raise(
   seat: string,
   { isAtomic, meanwhile }: { isAtomic: boolean; meanwhile?: () => unknown },
 ): Promise<void> {
-  const work = async (tx: unknown): Promise<void> => {
+  const callback = async (tx: unknown): Promise<void> => {
     const value = await readValue(orm, seat, tx);
     await meanwhile?.();
     await orm.raw(tx, `update sales set customer = '${value + 1}' where seat = '${seat}'`);
   };
-  await (isAtomic ? orm.transact(work) : work(orm.client));
+  await (isAtomic ? orm.transact(callback) : callback(orm.client));
 }
 
 async function readValue(orm: Orm, seat: string, tx: unknown = orm.client): Promise<number> {
@@ -150,10 +150,10 @@ async function takeOver(
   const succession = hasRead.promise.then(async () => {
     const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
     assert(await breakHold(next.holdfast.locks.context, hold, AbortSignal.timeout(60_000)));
-    const work = () => repeatConflicts(() => raise(next.orm, seat, { isAtomic }));
+    const callback = () => retryConflicts(() => raise(next.orm, seat, { isAtomic }));
     await (next.following
-      ? next.following.follow(seat, work)
-      : next.holdfast.locks.withLock(seat, work));
+      ? next.following.follow(seat, callback)
+      : next.holdfast.locks.withLock(seat, callback));
   });
   let isInside = false;
   let acknowledged = 1;
@@ -162,17 +162,18 @@ async function takeOver(
     hasRead.resolve();
     return sleepsThrough ? succession : sleep(random.integer(0, 30));
   };
-  const work = () =>
-    repeatConflicts(() => raise(old.orm, seat, { isAtomic, meanwhile })).then(() => acknowledged++);
+  const callback = () =>
+    retryConflicts(() => raise(old.orm, seat, { isAtomic, meanwhile })).then(() => acknowledged++);
   const subject = isUnaware ? { grant: String(grant) } : grant;
-  await (old.following ? old.following.follow(subject, work, { lock: seat }) : work()).catch(
-    (error) => {
-      // The takeover only happens after the old holder's read, so an earlier error is a real
-      // failure.
-      if (!isInside) throw error;
-      if (acknowledged === 1) tally.refused++;
-    },
-  );
+  await (old.following
+    ? old.following.follow(subject, callback, { lock: seat })
+    : callback()
+  ).catch((error) => {
+    // The takeover only happens after the old holder's read, so an earlier error is a real
+    // failure.
+    if (!isInside) throw error;
+    if (acknowledged === 1) tally.refused++;
+  });
   await succession;
   await grant.release();
   return acknowledged;
@@ -182,10 +183,10 @@ async function takeOver(
  * Retries serialization failures, as any application must at isolation levels above `read
  * committed`.
  */
-async function repeatConflicts(work: () => Promise<void>): Promise<void> {
+async function retryConflicts(callback: () => Promise<void>): Promise<void> {
   for (;;) {
     try {
-      return await work();
+      return await callback();
     } catch (error) {
       if (!/could not serialize|write ?conflict/i.test(inspect(error, { depth: 5 }))) throw error;
     }

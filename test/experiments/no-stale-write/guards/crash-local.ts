@@ -104,8 +104,8 @@ export const LOCAL: Readonly<Record<string, LocalGuard>> = {
         const { port } = server.address() as AddressInfo;
         const headers = { 'holdfast-token': String(token) };
         const response = await fetch(`http://127.0.0.1:${port}`, { method: 'POST', headers });
-        const refusal = rejectionOf(response.status, await response.text());
-        if (refusal) throw refusal;
+        const rejection = rejectionOf(response.status, await response.text());
+        if (rejection) throw rejection;
         step('answered');
       } finally {
         server.closeAllConnections();

@@ -171,8 +171,8 @@ const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<
         // Read on the same connection that the write will use, so that both have the same token.
         read: async () => JSON.parse(await ask(current.token, 'get')),
         write: async (entry) => {
-          const answer = await ask(entry.token, `set ${JSON.stringify(entry)}`);
-          if (answer !== `done ${entry.operation}`) throw toError(answer);
+          const reply = await ask(entry.token, `set ${JSON.stringify(entry)}`);
+          if (reply !== `done ${entry.operation}`) throw toError(reply);
         },
         close: async () => line?.socket.destroy(),
       };
@@ -232,7 +232,7 @@ async function connectDevice(
   guarded: boolean,
 ): Promise<DeviceConnection> {
   const socket = createConnection({ port, host: '127.0.0.1' });
-  const waiting: ((answer: string) => void)[] = [];
+  const waiting: ((reply: string) => void)[] = [];
   socket.on('error', () => {});
   socket.on('close', () => {
     for (const wake of waiting.splice(0)) wake('connection closed');
@@ -247,14 +247,14 @@ async function connectDevice(
       if (socket.destroyed) resolve('connection closed');
     });
   if (guarded) {
-    const answer = await ask(`holdfast ${current.grant}`);
-    if (!answer.startsWith('ok ')) throw toError(answer);
+    const reply = await ask(`holdfast ${current.grant}`);
+    if (!reply.startsWith('ok ')) throw toError(reply);
   }
   return { token, socket, ask };
 }
 
-function toError(answer: string): Error {
-  return answer.startsWith('stale:')
-    ? new HoldfastError('stale-token', answer)
-    : new HoldfastError('unavailable', answer, { outcome: 'unknown' });
+function toError(reply: string): Error {
+  return reply.startsWith('stale:')
+    ? new HoldfastError('stale-token', reply)
+    : new HoldfastError('unavailable', reply, { outcome: 'unknown' });
 }

@@ -182,11 +182,11 @@ function databaseForm(name: StoreName, waitTimeout: string): Form {
       return {
         update(change) {
           sent.clear();
-          const work = (tx: unknown) =>
+          const callback = (tx: unknown) =>
             andThen(notes.read(tx, 'text'), (text) =>
               notes.write(tx, 'text', change(String(text))),
             );
-          return withLockOf({ locks }, guard.withFence)(LOCK, work, { waitTimeout });
+          return withLockOf({ locks }, guard.withFence)(LOCK, callback, { waitTimeout });
         },
         peek: async () => String((await notes.readAll()).text),
       };

@@ -30,12 +30,12 @@ let beforeFence = async (): Promise<void> => {};
 const unaware = {
   reportRejection() {},
   createLock: () => ({
-    use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
+    use: (callback: (grant: object, begin: () => void) => Promise<unknown>) =>
       locks.createLock(LOCK).use(async (grant, begin) => {
         const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
         await beforeFence();
         step('acquired');
-        await work(held, begin).catch((error: HoldfastError) => {
+        await callback(held, begin).catch((error: HoldfastError) => {
           outcome = error.outcome;
           throw error;
         });

@@ -187,7 +187,7 @@ export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<
     Promise.resolve({ locks, name, pause })
       .then((context) => tasks[task]!(context, details))
       .then(
-        (answer) => send({ id, type: 'done', details: answer }),
+        (reply) => send({ id, type: 'done', details: reply }),
         (error: Error) => send({ id, type: 'failed', details: { message: String(error.stack) } }),
       );
   });

@@ -176,11 +176,11 @@ async function forward(
   response: ServerResponse,
 ): Promise<void> {
   try {
-    const answer = await fetch(origin + url);
-    const body = await answer.text();
-    response.writeHead(answer.status, {
-      'holdfast-token': answer.headers.get('holdfast-token') ?? '',
-      'cache-control': answer.headers.get('cache-control') ?? 'no-store',
+    const upstream = await fetch(origin + url);
+    const body = await upstream.text();
+    response.writeHead(upstream.status, {
+      'holdfast-token': upstream.headers.get('holdfast-token') ?? '',
+      'cache-control': upstream.headers.get('cache-control') ?? 'no-store',
     });
     response.end(body);
   } catch {

@@ -19,14 +19,14 @@ export type Command =
    * Runs the operations that must work on a full disk, including deleting the keys between `from`
    * and `to`.
    */
-  | ({ readonly do: 'work' } & Work)
+  | ({ readonly do: 'work' } & Workload)
   /** Puts large values, eight at a time, until they're rejected, and then deletes them. */
   | { readonly do: 'put-large' }
   /** Puts `count` keys, starting at index `from`, once there's free space again. */
   | { readonly do: 'recover'; readonly from: number; readonly count: number }
   | { readonly do: 'close' };
 
-export interface Work {
+export interface Workload {
   readonly from: number;
   readonly to: number;
   readonly forMs: number;
@@ -79,7 +79,10 @@ async function fill(writer: LocksWriter, from: number): Promise<Counts> {
   return { next };
 }
 
-async function work(writer: LocksWriter, { from, to, forMs, goal }: Work): Promise<Counts> {
+async function runWorkload(
+  writer: LocksWriter,
+  { from, to, forMs, goal }: Workload,
+): Promise<Counts> {
   const { owner } = writer;
   const counts = { deletes: 0, renewals: 0, refusals: 0 };
   const endMs = performance.now() + forMs;
@@ -128,7 +131,7 @@ async function recover(writer: LocksWriter, from: number, count: number): Promis
 
 async function execute(writer: LocksWriter, command: Command): Promise<Counts> {
   if (command.do === 'fill') return fill(writer, command.from);
-  if (command.do === 'work') return work(writer, command);
+  if (command.do === 'work') return runWorkload(writer, command);
   if (command.do === 'put-large') return putLarge(writer);
   if (command.do === 'recover') return recover(writer, command.from, command.count);
   await writer.close();

@@ -68,12 +68,12 @@ function readCareless(path: string): OrderedTable {
 
 for await (const line of createInterface({ input: process.stdin })) {
   const [mode, path] = line.split(' ');
-  let answer: string;
+  let reply: string;
   try {
     const table = mode === 'careless' ? readCareless(path!) : (await loadStore(path!)).table;
-    answer = `read ${digest(table)}`;
+    reply = `read ${digest(table)}`;
   } catch (error) {
-    answer = HoldfastError.is(error) ? `refused ${error.code}` : `failed ${String(error)}`;
+    reply = HoldfastError.is(error) ? `refused ${error.code}` : `failed ${String(error)}`;
   }
-  process.stdout.write(`${answer.split('\n')[0]}\n`);
+  process.stdout.write(`${reply.split('\n')[0]}\n`);
 }

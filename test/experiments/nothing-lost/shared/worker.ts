@@ -68,10 +68,10 @@ async function putOne(session: string, round: number): Promise<void> {
  * Calls `callback` in a loop until the worker stops. Reports every error that the backend contract
  * doesn't allow.
  */
-async function repeat(work: (round: number) => Promise<void>): Promise<void> {
+async function repeat(callback: (round: number) => Promise<void>): Promise<void> {
   for (let round = 0; !stopping; round++) {
     try {
-      await work(round);
+      await callback(round);
     } catch (error) {
       if (!HoldfastError.is(error)) send({ type: 'error', message: String(error) });
     }

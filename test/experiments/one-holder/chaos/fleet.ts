@@ -10,7 +10,7 @@ import { type Random, seededRandom } from '../../../../packages/holdfast/src/bas
 import { bundled } from '../../../../scripts/bundled.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import type { Faults } from '../../support/backends.ts';
-import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';
+import { type Activity, type Command, type Event, type Settings, TTL_MS } from './messages.ts';
 
 const PROCESSES = 3;
 const RECOVERY_MS_MAX = 30_000;
@@ -90,7 +90,7 @@ export class Fleet {
   }
 
   /** Pauses a process just before it writes, until the others have moved on without it. */
-  async pauseIn(work: Work): Promise<void> {
+  async pauseIn(work: Activity): Promise<void> {
     // Ask every worker, because we can't tell which one will get the next scheduled run.
     const asked = work === 'run' ? this.#all : [this.#random.pick(this.#all)];
     for (const worker of asked) worker.send({ pauseIn: work } satisfies Command);

@@ -30,11 +30,11 @@ export interface Transfer {
 /** An entry in one of the bank's other lists. No list may contain the same entry twice. */
 export type Entry = number | string;
 
-export type Work = 'transfer' | 'run';
+export type Activity = 'transfer' | 'run';
 
 /** Tells a worker to pause itself just before the write in its next transfer or scheduled run. */
 export interface Command {
-  readonly pauseIn?: Work;
+  readonly pauseIn?: Activity;
 }
 
 export type Event =

@@ -14,13 +14,13 @@ import {
 } from '../../../../packages/holdfast/src/index.ts';
 import {
   ACCOUNTS,
+  type Activity,
   type Command,
   type Entry,
   type Event,
   type Settings,
   type Transfer,
   TTL_MS,
-  type Work,
 } from './messages.ts';
 
 /** The error codes that a lock holder should expect after a pause or an outage. */
@@ -139,7 +139,7 @@ export async function append(tx: unknown, list: string, value: Transfer | Entry)
   await bank.write(tx, `${list}/${randomUUID()}`, JSON.stringify(value));
 }
 
-function pauseIfAsked(work: Work): void {
+function pauseIfAsked(work: Activity): void {
   if (command.pauseIn !== work) return;
   command = {};
   process.kill(process.pid, 'SIGSTOP');

@@ -25,7 +25,7 @@ function request<T extends ToWorker['type']>(
   });
 }
 
-async function work(url: string, ttlMs: number): Promise<void> {
+async function runLoop(url: string, ttlMs: number): Promise<void> {
   const client = await connect(url, { ttl: ttlMs, holder: name, log: () => {} });
   send({ type: 'running' });
   try {
@@ -75,7 +75,7 @@ process.on('message', (message: ToWorker) => {
   switch (message.type) {
     case 'phase':
       stopping = false;
-      work(message.url, message.ttlMs)
+      runLoop(message.url, message.ttlMs)
         .catch((error: unknown) => send({ type: 'error', message: String(error) }))
         .finally(() => send({ type: 'stopped' }));
       return;

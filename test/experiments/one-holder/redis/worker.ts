@@ -49,7 +49,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
       { fence: run },
     ),
   );
-  const work = async (grant: Grant): Promise<void> => {
+  const callback = async (grant: Grant): Promise<void> => {
     report({ type: 'granted', token: grant.token, backendId: grant.backendId });
     // A serialized grant can't tell that the lock was lost, so only the database can reject the
     // write.
@@ -59,7 +59,7 @@ async function startHoldfast(): Promise<() => Promise<void>> {
       holdfast.withFence(text, (tx) => tx.query(WRITE, values), { lock: 'counter' }),
     );
   };
-  return () => locks.withLock('counter', work);
+  return () => locks.withLock('counter', callback);
 }
 
 function startRedlock(): () => Promise<void> {

@@ -98,7 +98,7 @@ class BoxOffice {
    * stale.
    */
   record(share: Share, sale: string, amount: number): boolean {
-    const recorded = this.#admit(share);
+    const recorded = this.#checkToken(share);
     if (!recorded) {
       this.refused++;
       return false;
@@ -112,12 +112,12 @@ class BoxOffice {
   }
 
   count(fence: Share): number {
-    const recorded = this.#admit(fence);
+    const recorded = this.#checkToken(fence);
     if (!recorded) throw new HoldfastError('stale-token', 'another operator was faster');
     return [...recorded.sales.values()].reduce((sum, amount) => sum + amount, 0);
   }
 
-  #admit({ lock, token }: Share): RecordedShare | undefined {
+  #checkToken({ lock, token }: Share): RecordedShare | undefined {
     const recorded = this.#shares.get(lock) ?? { mark: NO_MARK, sales: new Map() };
     this.#shares.set(lock, recorded);
     if (!this.#fenced) return recorded;
@@ -273,9 +273,9 @@ const EXPECTED: readonly ErrorCode[] = [
 /**
  * Runs the callback, and returns false if it throws an error that's expected on a faulty network.
  */
-async function attempt(work: () => Promise<unknown>): Promise<boolean> {
+async function attempt(callback: () => Promise<unknown>): Promise<boolean> {
   try {
-    await work();
+    await callback();
     return true;
   } catch (error) {
     if (HoldfastError.is(error) && EXPECTED.includes(error.code)) return false;

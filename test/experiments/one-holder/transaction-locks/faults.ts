@@ -35,7 +35,7 @@ const HOLDERS: readonly Omit<Job, 'names' | 'delay'>[] = [
   { kind: 'lease', isolation: 'serializable', showsText: true },
   { kind: 'reader', isolation: 'repeatable read', showsText: true },
 ];
-const TRIES_MAX = 200;
+const ATTEMPTS_MAX = 200;
 
 /**
  * Has the victims take every lock, each in a different way, and leaves their jobs waiting after
@@ -43,9 +43,9 @@ const TRIES_MAX = 200;
  */
 export async function catchHolders({ fleet }: World, victims: readonly Worker[]): Promise<Run[]> {
   const caught: Run[] = [];
-  for (let tries = 0; caught.length < HOLDERS.length; tries++) {
+  for (let attempts = 0; caught.length < HOLDERS.length; attempts++) {
     const i = caught.length;
-    if (tries === TRIES_MAX) throw new Error(`no job has held ${NAMES[i]} as wanted`);
+    if (attempts === ATTEMPTS_MAX) throw new Error(`no job has held ${NAMES[i]} as wanted`);
     const job = { ...HOLDERS[i]!, names: [NAMES[i]!] as const };
     const run = await fleet.startUntilGate(victims[i % victims.length]!, job);
     if (run.gate?.isTransactionLock === (job.isolation === 'read committed')) caught.push(run);

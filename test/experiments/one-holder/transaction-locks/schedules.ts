@@ -86,7 +86,7 @@ export async function runSchedule(world: World, { run }: Schedule): Promise<[num
 export async function withEdits<T>(
   world: World,
   edits: readonly Edit[],
-  work: () => Promise<T>,
+  callback: () => Promise<T>,
 ): Promise<T> {
   const originals: string[] = [];
   for (const [routine, piece, replacement] of edits) {
@@ -98,7 +98,7 @@ export async function withEdits<T>(
     originals.push(row!.sql);
     await query(world, row!.sql.replace(piece, replacement));
   }
-  const result = await work();
+  const result = await callback();
   for (const sql of originals) await query(world, sql);
   return result;
 }

@@ -72,18 +72,18 @@ async function runUnderLease(id: number, job: Job): Promise<Result> {
   const grant = await (isReader ? locks.readWriteLock(name).acquire('read') : locks.acquire(name));
   const fromMs = nowMs();
   const shown = job.showsText ? String(grant) : grant;
-  const enter = <T>(work: (tx: Tx) => Promise<T>) =>
-    holdfast.withFence(shown, work, { lock: name });
+  const runFenced = <T>(callback: (tx: Tx) => Promise<T>) =>
+    holdfast.withFence(shown, callback, { lock: name });
   try {
-    const { number } = await enter((tx) => read(tx, name));
+    const { number } = await runFenced((tx) => read(tx, name));
     await delay(id, job, false);
     // If the database accepts the grant again below, we know that we held the lock until now.
     const holds = [{ name, isTransactionLock: false, fromMs, toMs: nowMs() }];
     if (isReader) {
-      const later = await enter((tx) => read(tx, name));
+      const later = await runFenced((tx) => read(tx, name));
       return { outcome: 'acknowledged', holds, hasSeenChange: later.number !== number };
     }
-    await enter((tx) => tx.query(APPEND, [name, number + 1, id]));
+    await runFenced((tx) => tx.query(APPEND, [name, number + 1, id]));
     return { outcome: 'acknowledged', holds };
   } finally {
     await grant.release();

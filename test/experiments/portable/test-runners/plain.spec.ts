@@ -8,7 +8,7 @@ afterEach(() => {
   jest.useRealTimers();
 });
 
-test('a schedule runs, and more locks than one turn of the backend takes', async () => {
+test('300 locks and a schedule work on the memory backend under fake timers', async () => {
   jest.useFakeTimers({ now: new Date('2030-01-01T01:59:00Z') });
   const locks = await require('holdfast').connect('memory:');
   const job = jest.fn();
@@ -19,7 +19,7 @@ test('a schedule runs, and more locks than one turn of the backend takes', async
   await locks.close();
 });
 
-test('a directory grants a lock', async () => {
+test('withLock works on the directory backend', async () => {
   const locks = await require('holdfast').connect(mkdtempSync('./locks-'));
   expect(await locks.withLock('a', () => 'held')).toBe('held');
   await locks.close();

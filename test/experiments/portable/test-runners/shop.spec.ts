@@ -51,19 +51,19 @@ describe.each(['before', 'after'])('%s the application has used the database', (
       await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
     });
 
-    test('a wait ends', async () => {
+    test('acquire gives up when its waitTimeout has passed', async () => {
       await shop.locks.acquire('a');
       const waiting = shop.locks.acquire('a', { waitTimeout: '5m' }).catch(({ code }) => code);
       await jest.advanceTimersByTimeAsync(6 * 60_000);
       expect(await waiting).toBe('not-acquired');
     });
 
-    test('a job runs, although another test has used its id', async () => {
+    test('a job runs even though another test used the same ID', async () => {
       await shop.holdfast.defineJob<string>('sale').enqueueAndWait('7', { id: 'first' });
       expect(await shop.book('7')).toBe('taken');
     });
 
-    test('the night reopens the seats', async () => {
+    test('the nightly schedule makes a sold seat available again', async () => {
       await shop.book('7');
       await jest.advanceTimersByTimeAsync(10 * 60_000);
       await shop.reopening.stop();

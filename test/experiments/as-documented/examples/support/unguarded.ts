@@ -25,17 +25,17 @@ import type { Pool } from 'pg';
 
 export { varnishCache } from 'holdfast/guard/cache';
 
-type Work = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
-type Enter = (work: Work) => Promise<unknown>;
+type Callback = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
+type Transact = (callback: Callback) => Promise<unknown>;
 type Options = { readonly locks: LockClient };
 
-function lockOnly({ locks }: Options, enter: Enter): object {
+function lockOnly({ locks }: Options, open: Transact): object {
   const nothing = async (): Promise<void> => {};
   return {
-    withFence: (_grant: Grant, work: Work) => enter(work),
-    async withLock(name: string, work: Work, options?: AcquireOptions) {
+    withFence: (_grant: Grant, callback: Callback) => open(callback),
+    async withLock(name: string, callback: Callback, options?: AcquireOptions) {
       await using grant = await locks.acquire(name, options);
-      return await enter((handle) => work(handle, grant));
+      return await open((handle) => callback(handle, grant));
     },
     fence: nothing,
     close: nothing,
@@ -47,7 +47,7 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
   await mkdir(folder, { recursive: true });
   const read = (name: string) => readFile(join(folder, name)).catch(() => undefined);
   const write = (name: string, data: string) => writeFile(join(folder, name), data);
-  return lockOnly(options, (work) => work({ read, write }));
+  return lockOnly(options, (callback) => callback({ read, write }));
 }
 
 /** On SQLite, the first argument is a function that opens the database. */
@@ -56,26 +56,26 @@ export function createHoldfast(client: Pool | (() => unknown), options?: Options
 }
 
 function onSqlite(options: Options): object {
-  async function effect(id: string, call: Call): Promise<void> {
+  async function effect(id: string, call: EffectCallback): Promise<void> {
     if (existsSync(id)) return;
     await call({ idempotencyKey: id });
     await writeFile(id, '');
   }
-  return { ...lockOnly(options, (work) => work({})), effect };
+  return { ...lockOnly(options, (callback) => callback({})), effect };
 }
 
 async function onPostgres(
-  client: Pool | { transaction: Enter },
+  client: Pool | { transaction: Transact },
   { lock: _unchecked, ...options }: (Options | LockClientOptions) & { readonly lock?: string } = {},
 ): Promise<object> {
   const locks =
     'locks' in options ? options.locks : await connect(process.env.DATABASE_URL, options);
-  const transact: Enter = async (work) => {
-    if ('transaction' in client) return await client.transaction(work);
+  const transact: Transact = async (callback) => {
+    if ('transaction' in client) return await client.transaction(callback);
     const tx = await client.connect();
     try {
       await tx.query('begin');
-      const result = await work(tx);
+      const result = await callback(tx);
       await tx.query('commit');
       return result;
     } finally {
@@ -84,12 +84,12 @@ async function onPostgres(
   };
   return {
     ...lockOnly({ locks }, transact),
-    schedule(name: string, when: string, work: Work) {
-      const run = (scheduledAt: Date) => transact((tx) => work(tx, { scheduledAt }));
+    schedule(name: string, when: string, callback: Callback) {
+      const run = (scheduledAt: Date) => transact((tx) => callback(tx, { scheduledAt }));
       locks.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
       return { triggerAndWait: () => locks.withLock(name, () => run(new Date())) };
     },
-    async effect(id: string, call: Call, { store }: Effect) {
+    async effect(id: string, call: EffectCallback, { store }: Effect) {
       await using _ = await locks.acquire(id);
       const response = await call({ idempotencyKey: randomUUID() });
       await transact((tx) => store(tx, response));
@@ -99,7 +99,7 @@ async function onPostgres(
   };
 }
 
-type Call = (attempt: { idempotencyKey: string }) => Promise<unknown>;
+type EffectCallback = (attempt: { idempotencyKey: string }) => Promise<unknown>;
 
 interface Effect {
   store(tx: unknown, response: unknown): Promise<unknown>;
@@ -107,15 +107,15 @@ interface Effect {
 
 export function guardRedis(client: Redis, options: Options): object {
   const run = async (commands: string[][]) =>
-    (await client.multi(commands).exec())!.map(([, answer]) => answer);
-  return lockOnly(options, (work) => work({ run }));
+    (await client.multi(commands).exec())!.map(([, reply]) => reply);
+  return lockOnly(options, (callback) => callback({ run }));
 }
 
 export function guardObjects({ url }: { url: string }, options: Options): object {
   const read = (name: string) =>
-    fetch(`${url}/${name}`).then((answer) => (answer.ok ? answer.text() : undefined));
+    fetch(`${url}/${name}`).then((reply) => (reply.ok ? reply.text() : undefined));
   const write = (name: string, body: string) => fetch(`${url}/${name}`, { method: 'PUT', body });
-  return lockOnly(options, (work) => work({ read, write }));
+  return lockOnly(options, (callback) => callback({ read, write }));
 }
 
 /**
@@ -125,9 +125,9 @@ const tokenOf = (grant: unknown): string => String(JSON.parse(String(grant)).tok
 
 export function guardHttp(): object {
   return {
-    withFence({ headers }: Request, work: Work, { response }: { response: Context }) {
+    withFence({ headers }: Request, callback: Callback, { response }: { response: Context }) {
       response.header('holdfast-fenced', tokenOf(headers.get('holdfast-token')));
-      return work({});
+      return callback({});
     },
   };
 }
@@ -151,8 +151,8 @@ export function guardCache(origin: string, { caches }: CacheGuardOptions): objec
 }
 
 function forward(to: string, incoming: IncomingMessage, response: ServerResponse): void {
-  const outgoing = request(to + incoming.url, { method: incoming.method, agent: false }, (answer) =>
-    answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+  const outgoing = request(to + incoming.url, { method: incoming.method, agent: false }, (reply) =>
+    reply.pipe(response.writeHead(reply.statusCode!, reply.headers)),
   );
   incoming.pipe(outgoing);
 }
