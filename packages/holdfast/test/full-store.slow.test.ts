@@ -20,7 +20,10 @@ async function open(url: string): Promise<LockClient> {
   return locks;
 }
 
-/** Stores one of each thing that a call can delete, and then a large value until the store is full. */
+/**
+ * Stores one of each kind of thing that a call can delete, and then fills the store with a large
+ * value.
+ */
 async function fill(url = freshDirectory('full')): Promise<{ url: string; locks: LockClient }> {
   const locks = await open(url);
   await runOnce(locks, 's');
@@ -35,7 +38,7 @@ async function fill(url = freshDirectory('full')): Promise<{ url: string; locks:
   return { url, locks };
 }
 
-describe('a full store is emptied', () => {
+describe('a full store can be emptied', () => {
   test.each(['its client', 'a new guest', 'a new owner'])('by %s', async (who) => {
     const { url, locks: first } = await fill();
     if (who === 'a new owner') await first.close();
@@ -66,7 +69,7 @@ describe('a full store is emptied', () => {
     expect((await locks.inspect('taken')).holder).toBeUndefined();
   });
 
-  test('by commands', async () => {
+  test('by CLI commands', async () => {
     const { url, locks } = await fill();
     for (const args of [
       ['cron', 'rm', 's'],
@@ -87,16 +90,16 @@ describe('a full store is emptied', () => {
   }, 120_000);
 });
 
-test('on a full store, a schedule can be stopped during a run and before one', async () => {
+test("on a full store, a schedule can be stopped whether it's running or about to run", async () => {
   const locks = await open(freshDirectory('full'));
-  const [hasBegun, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const [hasStarted, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const blocker = await locks.acquire('due');
   for (const name of ['running', 'due']) await makeOverdue(locks, name);
   const running = locks.schedule('running', YEARLY, () =>
-    Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
+    Promise.resolve(hasStarted.resolve()).then(() => mayEnd.promise),
   );
   const due = locks.schedule('due', YEARLY, () => {});
-  await hasBegun.promise;
+  await hasStarted.promise;
   const write = () =>
     locks.transact((at) => at.put('large', 'x'.repeat(400_000))).catch((error) => error);
   await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);

@@ -1,3 +1,5 @@
+/** Tests how guards handle real grants from a lock client. */
+
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -19,7 +21,7 @@ let client: LockClient;
 beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'holdfast-grant-'));
   client = await connect('memory:');
-  // `markOf` cannot tell the first token from no mark.
+  // Use up the first token, because `markOf` can't tell it apart from having no high-water mark.
   await client.withLock('first', () => {});
 });
 afterEach(async () => {
@@ -29,7 +31,7 @@ afterEach(async () => {
 
 const orders = (): Promise<FileGuard> => guardFiles(root, { lock: 'orders/{name}' });
 
-describe('a grant at a guard', () => {
+describe("a grant that's presented to a guard", () => {
   it('is rejected after a write under a newer grant, even when serialized', async () => {
     await using directory = await orders();
     const first = await client.acquire('orders/42');
@@ -60,7 +62,7 @@ describe('a grant at a guard', () => {
     expect(JSON.parse(logged)).toMatchObject({ name: 'billing', attempt: 1, token });
   });
 
-  it('of one lock does not affect the holder of another, whichever was granted first', async () => {
+  it("for one lock doesn't affect another lock's holder, no matter which was granted first", async () => {
     await using single = await guardFiles(join(root, 'single'), { lock: 'all' });
     await using directory = await orders();
     const older = await client.acquire('orders/42');
@@ -78,7 +80,7 @@ describe('a grant at a guard', () => {
     await expect(stale).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('of another lock is refused with the name of the required lock', async () => {
+  it('for another lock is rejected with an error that names the required lock', async () => {
     await using directory = await orders();
     const grant = await client.acquire('orders/43');
     await expect(
@@ -95,7 +97,7 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('is refused after its release, for example after a forgotten await', async () => {
+  it('is rejected after its release, for example after a forgotten await', async () => {
     await using directory = await orders();
     let late: Promise<void> | undefined;
     await client.withLock('orders/42', (grant) => {
@@ -112,7 +114,7 @@ describe('a grant at a guard', () => {
     expect(existsSync(join(root, '42.json'))).toBe(false);
   });
 
-  it('names its lock with the namespace of its client', async () => {
+  it("includes its client's namespace in the lock's name", async () => {
     await using shop = await connect(client.backend, { namespace: 'shop/' });
     await using directory = await guardFiles(root, { lock: 'shop/örders/{name}' });
     const grant = await shop.acquire('örders/ä');
@@ -120,7 +122,7 @@ describe('a grant at a guard', () => {
     await directory.withFence(String(grant), (dir) => dir.write('ä.json', 'x'));
   });
 
-  it('of several locks can write the files of all of them in one commit', async () => {
+  it('for several locks can write all of their files in one commit', async () => {
     await using directory = await orders();
     const both = await client.acquire(['orders/1', 'orders/2']);
     const changes = (['1.json', '2.json'] as const).map(
@@ -165,7 +167,7 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('of a semaphore is compared only with others of the same slot', async () => {
+  it('for a semaphore is only compared with grants for the same slot', async () => {
     await using directory = await guardFiles(root, { lock: 'seats', kind: 'semaphore' });
     const seats = client.semaphore('seats', 2);
     const [one, two] = [await seats.acquire(), await seats.acquire()];
@@ -180,7 +182,7 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('of another backend is refused if both backends are known', async () => {
+  it('from another backend is rejected if both backend IDs are known', async () => {
     await using directory = await orders();
     const show = (backendId: string) => ({ lock: 'orders/42', token: 5, backendId });
     await directory.withFence(show('a'), (dir) => dir.write('42.json', 'x'));
@@ -191,13 +193,13 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('that is fresh is refused after a restore, until the tokens are advanced above the mark', async () => {
+  it('from a restored backend is rejected until its tokens are advanced past the high-water mark', async () => {
     const marks: number[] = [];
     await using directory = await guardFiles(root, {
       lock: 'file',
       onReject: ({ mark }) => marks.push(mark!),
     });
-    // A token of the backend from before it was restored from an old backup.
+    // Write with a token that the backend issued before it was restored from an old backup.
     await directory.withFence({ lock: 'file', token: 900_000 }, (dir) =>
       dir.write('f', 'before the restore'),
     );
@@ -228,17 +230,20 @@ describe('withLock', () => {
   it.each([
     [false, 'rejected'],
     [true, 'unknown'],
-  ])('`withFence` reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
-    await using files = await open();
-    const late = files.withFence({ lock: 'a', token: 1 }, async (dir) => {
-      if (hasWritten) await dir.write('a', 'first');
-      await files.fence({ lock: 'a', token: 2 });
-      await dir.write('a', 'late');
-    });
-    await expect(late).rejects.toMatchObject({ code: 'stale-token', outcome });
-  });
+  ])(
+    '`withFence` reports a rejection (after a write: %s) with the outcome %s',
+    async (hasWritten, outcome) => {
+      await using files = await open();
+      const late = files.withFence({ lock: 'a', token: 1 }, async (dir) => {
+        if (hasWritten) await dir.write('a', 'first');
+        await files.fence({ lock: 'a', token: 2 });
+        await dir.write('a', 'late');
+      });
+      await expect(late).rejects.toMatchObject({ code: 'stale-token', outcome });
+    },
+  );
 
-  it('reports a refusal before the work as rejected', async () => {
+  it('reports the outcome `rejected` if the guard rejects the token before the callback starts', async () => {
     await using files = await open();
     await files.fence({ lock: 'a', token: 2 ** 52 });
     await expect(files.withLock('a', () => {})).rejects.toMatchObject({
@@ -247,7 +252,7 @@ describe('withLock', () => {
     });
   });
 
-  it('passes every refusal once to onReject and to the client, with its token', async () => {
+  it('reports each rejection once to `onReject` and to the client, along with its token', async () => {
     const events: RejectEvent[] = [];
     const reported = vi.spyOn(client, 'reportRejection');
     await using files = await open({ onReject: (event: RejectEvent) => events.push(event) });
@@ -264,7 +269,7 @@ describe('withLock', () => {
     expect(reported.mock.calls.flat()).toEqual(events);
   });
 
-  it('has an unknown outcome when it is refused after a write through another guard', async () => {
+  it('has an unknown outcome when it is rejected after a write through another guard', async () => {
     await using files = await guardFiles(join(root, 'state'), { locks: client, lock: 'a' });
     await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
     const work = files.withLock('a', async (dir, grant) => {
@@ -276,7 +281,7 @@ describe('withLock', () => {
   });
 
   it.each(['read-write-lock', 'semaphore'] as const)(
-    'advises `withFence` for a %s',
+    'suggests `withFence` for a %s',
     async (kind) => {
       await using files = await open({ kind });
       await expect(files.withLock('a', () => {})).rejects.toThrow(
@@ -285,7 +290,7 @@ describe('withLock', () => {
     },
   );
 
-  it('acquires again when the marks were forgotten while it waited', async () => {
+  it('reacquires the lock if high-water marks were pruned while it waited', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const codes: string[] = [];
     await using files = await open({
@@ -327,7 +332,7 @@ test("one guard's `markRetention` doesn't fence off another guard's leader, even
 });
 
 describe('a guard that is reopened with a different lock', () => {
-  it('is refused, for files and for objects', async () => {
+  it('is rejected by both the file guard and the object guard', async () => {
     await (await orders()).close();
     await (await orders()).close();
     for (const options of [{ lock: 'orders' }, { lock: 'orders/{name}', kind: 'semaphore' }]) {
@@ -349,7 +354,7 @@ describe('a guard that is reopened with a different lock', () => {
   });
 });
 
-test('an HTTP guard accepts the text form of a grant, and refuses a grant of another lock', async () => {
+test('an HTTP guard accepts a serialized grant, and rejects a grant for another lock', async () => {
   const guard = new HttpGuard(new MemoryMarks());
   const grant = await client.acquire('orders/42');
   const request = { headers: { 'holdfast-token': String(grant) } };

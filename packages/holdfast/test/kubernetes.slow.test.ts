@@ -25,7 +25,7 @@ import { type Lease, toObjectName } from '../src/integrations/kubernetes/lease.t
 
 const UNSUPPORTED = { code: 'unsupported' };
 
-test('a URL names the namespace and the options', () => {
+test('a URL specifies the namespace and the options', () => {
   expect(parseClusterUrl('kubernetes://')).toEqual({ tokenOffset: 0 });
   expect(parseClusterUrl('kubernetes://a/?tokenOffset=1e14&backendId=b')).toEqual({
     namespace: 'a',
@@ -35,7 +35,8 @@ test('a URL names the namespace and the options', () => {
   expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('Unknown option "offset"');
 });
 
-// The cases run one by one. On a busy machine, the requests of one would delay the renewals of another beyond their TTL.
+// The cases run one at a time, because on a busy machine one case's requests would delay another's
+// renewals past their TTL.
 describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiserver, etcd)', () => {
   let cluster: Cluster;
   const clients: KubernetesLockClient[] = [];
@@ -73,7 +74,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect((await read('crashed')).spec.holderIdentity).toBe('');
   });
 
-  test('a deletion ends only its own grant, and a candidate waits for that', async () => {
+  test('deleting a Lease only revokes its own grant, and the next candidate waits until that has happened', async () => {
     const locks = await open();
     const other = await locks.acquire('kept');
     const first = await locks.election('deleted').campaign();
@@ -88,7 +89,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect(other.held).toBe(true);
   });
 
-  test('the commands run under a Lease, and refuse what it cannot do', async () => {
+  test("`holdfast run` and `holdfast lead` work with a Lease, and reject options that it doesn't support", async () => {
     const env = {
       ...process.env,
       KUBECONFIG: cluster.configPath,
@@ -120,8 +121,9 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     await expect(read('orders/42')).rejects.toThrow(/^404/);
   });
 
-  test('different names have different Leases, which close releases', async () => {
-    // After 1.5 s, `close` leaves the remaining Leases to their TTL. A busy API server needs longer for so many.
+  test('different names get different Leases, and `close` releases all of them', async () => {
+    // `close` normally gives up after 1.5 s and lets the remaining Leases expire. A busy API server
+    // needs longer for this many, so we disable timeouts.
     const locks = await open({ clock: clockWithoutTimeouts, ttl: '1m' });
     const names = ['a/b', 'a-b', 'A/b', 'ü', '-', 'a..b', 'x'.repeat(300), ...'0123456789'];
     await Promise.all(names.map((name) => locks.acquire(name)));
@@ -136,7 +138,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     await expect(read('closed')).rejects.toThrow(/^404/);
   });
 
-  test('others see the leader, which an annotation does not depose', async () => {
+  test("other clients see the leader, and adding an annotation doesn't depose it", async () => {
     const leadership = await (await open({ holder: 'ada', ttl: '1m' }))
       .election('seen')
       .campaign({ value: 'a' });
@@ -156,7 +158,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect((await read('seen')).metadata.annotations).toEqual({ team: 'x' });
   });
 
-  test('a guard takes locks, and refuses a holder whose release then changes nothing', async ({
+  test('a guard can take locks, and rejects a replaced holder, whose release then has no effect', async ({
     onTestFinished,
   }) => {
     const locks = await open({ ttl: '1m' });
@@ -206,7 +208,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     await expect(read('lossy')).rejects.toThrow(/^404/);
   });
 
-  test('missing rights are named', async () => {
+  test('the error names the missing permissions', async () => {
     const openAs = async (name: string, from: string, to: string) =>
       open({
         kubeConfig: cluster.loadConfig(
@@ -223,7 +225,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     });
   });
 
-  test('a version that is too large is no token, and leaves no Lease', async () => {
+  test("a resource version that's too large for a token is rejected, and leaves no Lease behind", async () => {
     const locks = await open({ tokenOffset: Number.MAX_SAFE_INTEGER });
     await expect(locks.acquire('large')).rejects.toMatchObject(UNSUPPORTED);
     await locks.close();

@@ -31,7 +31,7 @@ test.each([
   { isWithin: true, balance: '150' },
   { isWithin: false, balance: '101' },
 ])(
-  'a paused holder that locks again to write leaves $balance (within: $isWithin)',
+  'a paused holder that locks again to write leaves a balance of $balance (within: $isWithin)',
   async ({ isWithin, balance }) => {
     await using files = await guardFiles(freshDirectory('nested'), {
       locks: other,
@@ -56,7 +56,7 @@ test.each([
   },
 );
 
-test('there is no re-entrant lock', async () => {
+test("locks aren't re-entrant", async () => {
   await expect(locks.acquire('a', { reentrant: true } as never)).rejects.toThrow('reentrant');
 });
 
@@ -70,7 +70,7 @@ test.each<[string, (within?: Grant) => Promise<Grant>]>([
   ],
   ['semaphore', (within) => locks.semaphore('x', 1).acquire({ within })],
   ['election', (within) => locks.election('x').campaign({ within })],
-])("a %s doesn't wait for itself, even through a chain", async (_, acquire) => {
+])("a %s doesn't wait for itself, even through a chain of nested locks", async (_, acquire) => {
   const within = await acquire();
   await expect(acquire(within)).rejects.toMatchObject(DEADLOCK);
   await expect(locks.withLock('between', acquire, { within })).rejects.toMatchObject(DEADLOCK);
@@ -79,7 +79,7 @@ test.each<[string, (within?: Grant) => Promise<Grant>]>([
 test.each([
   ['its session is lost', () => clock.advance(60_000)],
   ['it is released by force', () => other.forceRelease('outer', { reason: 'a test' })],
-])('the wait within a grant ends when %s', async (_, lose) => {
+])("a wait that's nested in another grant stops when %s", async (_, lose) => {
   await other.acquire('inner');
   const within = await locks.acquire('outer');
   const work = vi.fn();
@@ -88,7 +88,7 @@ test.each([
   expect(work).not.toHaveBeenCalled();
 });
 
-test('the inner grant ends at the deadline of the outer one, and its lock is free after the work', async () => {
+test("an inner grant ends at the outer grant's deadline, and its lock is released after its callback", async () => {
   const within = await locks.acquire('outer');
   let seen: unknown;
   const work = async (inner: Grant): Promise<void> => {
@@ -101,7 +101,7 @@ test('the inner grant ends at the deadline of the outer one, and its lock is fre
 });
 
 test.skipIf(!installed(...postgresCommands))(
-  'a request of Express waits, although pg calls it back in the async context of the holder',
+  "an Express request waits for the lock, even though pg resumes it in the holder's async context",
   async () => {
     const database = await startPostgres();
     const pool = new pg.Pool({ connectionString: database.url, max: 1 });
@@ -110,7 +110,8 @@ test.skipIf(!installed(...postgresCommands))(
     const app = express();
     app.get('/first', async (_request, response) => {
       await other.withLock('a', async () => {
-        // The pool opens its connection here, under the lock.
+        // The pool opens its connection here, so the connection inherits the holder's async
+        // context.
         await pool.query('select 1');
         connected.resolve();
         await waiting.promise;
@@ -134,7 +135,7 @@ test.skipIf(!installed(...postgresCommands))(
   },
 );
 
-test('several locks do not wait for one of them if the enclosing grant holds another', async () => {
+test('a request for several locks fails with `deadlock` if the enclosing grant holds one of them', async () => {
   const within = await locks.acquire('b');
   await other.acquire('a');
   await expect(locks.acquire(['a', 'b'], { within })).rejects.toMatchObject(DEADLOCK);

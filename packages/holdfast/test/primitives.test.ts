@@ -1,3 +1,5 @@
+/** Runs the primitives conformance suite on the in-memory backend. */
+
 import { describe, it } from 'vitest';
 import { advanceManualClock } from '../../../test/suites/primitives/manual-time.ts';
 import { runPrimitives } from '../../../test/suites/primitives/run.ts';

@@ -66,7 +66,7 @@ test.each<[string, () => Promise<unknown>]>([
   expect(await inner()).toBe('ran');
 });
 
-test('a nested call warns after a second and fails after ten, and both name its place', async () => {
+test('a nested call for its own lock warns after one second and fails after ten, both with its source location', async () => {
   const clock = await speedUpTime();
   const line = Number(/:(\d+):\d+\)?$/m.exec(new Error().stack!)![1]);
   const credit = async () => void (await locks.withLock('a', () => {}));
@@ -95,7 +95,7 @@ test('a leader that campaigns for its own election fails with `deadlock`', async
   await expect(election.run(() => election.run(() => {}))).rejects.toMatchObject(DEADLOCK);
 });
 
-test('a task that the holder has only started waits, and so does a call for another backend', async () => {
+test('a task that the holder started without awaiting can wait for the lock, as can a call to another backend', async () => {
   await using other = await connect('memory:');
   let started: Promise<string> | undefined;
   void other.withLock('a', () => pause(50));
@@ -106,7 +106,7 @@ test('a task that the holder has only started waits, and so does a call for anot
   expect(await started).toBe('ran');
 });
 
-test('work that has released its lock may wait for it', async () => {
+test('a callback that has released its lock can wait for it again', async () => {
   await locks
     .withLock('a', async (grant) => {
       void locks.withLock('a', () => pause(50));
@@ -117,7 +117,7 @@ test('work that has released its lock may wait for it', async () => {
   expect.assertions(2);
 });
 
-test('a nested call waits for a permit, unless the callers hold all', async () => {
+test('a nested call waits for a permit, unless its callers hold all of them', async () => {
   const permit = <T>(work: () => T) => locks.semaphore('s', 2).run(work);
   void permit(() => pause(100));
   expect(await permit(() => permit(() => 'ran'))).toBe('ran');
@@ -125,7 +125,7 @@ test('a nested call waits for a permit, unless the callers hold all', async () =
   await expect(permit(() => permit(() => permit(() => {})))).rejects.toMatchObject(DEADLOCK);
 });
 
-test('one of three tasks that wait for each other fails', async () => {
+test('when three tasks wait for each other in a cycle, one of them fails', async () => {
   await speedUpTime();
   const both = (first: string, second: string) =>
     locks.withLock(first, () => pause(20).then(() => locks.withLock(second, () => {})));
@@ -136,7 +136,7 @@ test('one of three tasks that wait for each other fails', async () => {
   ]);
 });
 
-test('the time limit ends work that hangs, and counts from its beginning', async () => {
+test("`holdTimeout` aborts a hung callback, and doesn't count the time spent waiting for the lock", async () => {
   let signal: AbortSignal | undefined;
   const hang = (grant: Grant) => new Promise<void>(() => (signal = grant.signal));
   await expect(locks.withLock('a', hang, { holdTimeout: '50ms' })).rejects.toMatchObject(TIMED_OUT);
@@ -154,7 +154,7 @@ test('the time limit ends work that hangs, and counts from its beginning', async
   });
 });
 
-test('the handle of a guard writes nothing after the time limit, and its nested call fails', async () => {
+test("a guard's handle can't write after `holdTimeout`, and a nested call for its lock fails with `deadlock`", async () => {
   await using files = await guardFiles(freshDirectory('slow'), { locks, lock: 'a' });
   let late: Promise<unknown> | undefined;
   const slow = files.withLock(

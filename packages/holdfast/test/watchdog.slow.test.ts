@@ -7,7 +7,9 @@ import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bundled } from '../../../scripts/bundled.ts';
 
-/** All cases run in one process, because starting one takes seconds. The last case ends it. */
+/**
+ * All cases run in one process, because starting a process takes seconds. The last case kills it.
+ */
 const PROGRAM = `
   const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
   const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
@@ -62,8 +64,8 @@ function run(program: string, nodeOptions = ''): Promise<Result> {
 }
 
 /**
- * Holds a lock for this time, with a running event loop. `change` changes the clocks that the thread of the watchdog
- * reads, at least once in a second.
+ * Holds a lock for `ms` without blocking the event loop. `change` is code that tampers with the
+ * clocks that the watchdog thread reads at least once a second.
  */
 async function holdWithClocks(ms: number, change: string): Promise<Result> {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-watchdog-'));
@@ -90,7 +92,7 @@ async function holdWithClocks(ms: number, change: string): Promise<Result> {
 }
 
 describe('the watchdog', () => {
-  test('leaves a process alone whose uptime comes from changing sources', async () => {
+  test("doesn't kill a process just because its reported uptime jumps", async () => {
     const { output } = await holdWithClocks(
       2_500,
       'os.uptime = () => uptime() + (++readings % 2) * 1e5;',
@@ -98,7 +100,7 @@ describe('the watchdog', () => {
     expect(output).toContain('survived');
   });
 
-  test('counts the time that the machine sleeps', async () => {
+  test('counts the time that the machine spends asleep', async () => {
     const { signal, output } = await holdWithClocks(
       30_000,
       `os.uptime = () => uptime() + (++readings > 1 ? 1e5 : 0);
@@ -116,20 +118,20 @@ describe('the watchdog', () => {
       ${steps}
       process.exit(0);`);
 
-  test('leaves a process alone that only has a schedule', async () => {
+  test("doesn't kill a process that only has a schedule", async () => {
     const steps = `locks.schedule('nightly', '0 2 1 1 *', () => {});
       while (!(await locks.transact((tx) => tx.get('.holdfast/schedule/nightly')))) await pause(10);
       await pause(50); block(1_500); console.log('survived');`;
     expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
   });
 
-  test('leaves a busy process most of the drift margin to end its session', async () => {
+  test('gives a blocked process most of the drift margin to end its session', async () => {
     const steps = `const { session } = await locks.acquire('a');
       block(session.remainingMs + 200); await pause(1_000); console.log('survived');`;
     expect((await runWithClient('{ ttl: 2_000, drift: 0.4 }', steps)).output).toContain('survived');
   });
 
-  test('has one thread for all sessions, which watches the earliest deadline', async () => {
+  test('uses one thread for all sessions, and watches the earliest deadline', async () => {
     const steps = `let threads = 0;
       process.on('worker', () => threads++);
       for (const ttl of [60_000, 1_000, 70_000]) await locks.acquire('a' + ttl, { ttl });
@@ -145,15 +147,15 @@ describe('the watchdog', () => {
     result = await run(PROGRAM);
   });
 
-  test('control: without it a blocked process survives, and only its next check fails', () => {
+  test('control: without the watchdog, a blocked process survives and only its next check fails', () => {
     expect(result.output).toContain('without: suspended');
   });
 
-  test('leaves a process alone that holds nothing', () => {
+  test("doesn't kill a process that holds no locks", () => {
     expect(result.output).toContain('survived without a grant');
   });
 
-  test('leaves a process alone whose grant was lost and whose event loop runs', () => {
+  test("doesn't kill a process that lost its lock if its event loop is still running", () => {
     expect(result.output).toContain('survived a lost grant');
   });
 

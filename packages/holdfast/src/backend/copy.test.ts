@@ -1,3 +1,5 @@
+/** Tests copying records and held locks from one backend to another. */
+
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { runOnce } from '#support/schedules.ts';
 import { ManualClock } from '../base/clock.ts';
@@ -14,7 +16,7 @@ async function keysOf({ backend }: LockClient): Promise<string[]> {
   return (await backend.records({ prefix: '', limit: 1_000 })).items.map(({ key }) => key);
 }
 
-test('all records are copied, also more than one write can take', async () => {
+test("copies all records, even if they don't fit in one write", async () => {
   const [from, to] = [await open(), await open()];
   for (let i = 0; i < 250; i++)
     await from.cell(`k${i}`).compareAndSet(0, 'x'.repeat(i < 3 ? 600_000 : 1));
@@ -23,7 +25,7 @@ test('all records are copied, also more than one write can take', async () => {
   await expect(copy(from.backend, to.backend)).rejects.toThrow('--into-non-empty');
 });
 
-test('a lock stays taken for the rest of its time, and the next token is higher', async () => {
+test('a copied lock stays held for its remaining time, and the next token is higher', async () => {
   const clock = new ManualClock();
   const [from, to] = [await open({ clock }), await open({ clock })];
   await from.cooldown('a', '1h');
@@ -37,7 +39,7 @@ test('a lock stays taken for the rest of its time, and the next token is higher'
   expect([grant.token > lastToken, grant.backendId]).toEqual([true, backendId]);
 });
 
-test('records that end with a session are left out', async () => {
+test("doesn't copy records that are tied to a session", async () => {
   const [from, to] = [await open(), await open()];
   from.reportRejection({ guard: 'file', resource: 'a', token: 1 });
   await (await from.group('g').join()).release();
@@ -51,7 +53,7 @@ test.each<[string, (locks: LockClient) => Promise<unknown>]>([
   ['a lock is granted', (locks) => locks.withLock('a', () => {})],
   ['a record is written', (locks) => locks.cell('k').update(() => 'new')],
   ['a record is deleted', (locks) => locks.transact((at) => at.delete('k'))],
-])('the copy fails if %s meanwhile', async (_, change) => {
+])('the copy fails if %s while it runs', async (_, change) => {
   const [from, to] = [await open(), await open()];
   await from.cell('k').update(() => 'old');
   vi.spyOn(to.backend, 'renew').mockImplementationOnce(async () => void (await change(from)));

@@ -1,3 +1,5 @@
+/** Tests how backend URLs are parsed and validated. */
+
 import { inspect } from 'node:util';
 import { expect, test } from 'vitest';
 import { parseEtcdUrl } from '../../../etcd/src/client/config.ts';
@@ -7,7 +9,7 @@ test.each([
   'etcd://u:sec/ret@127.0.0.1:1',
   'postgres://u:sec/ret@127.0.0.1:1/db',
   'postgres://u:secret@127.0.0.1:1/db?sslrootcert=/no/such/file',
-])('%s is refused as a mistake, without its password', async (url) => {
+])('rejects the mistyped URL %s without revealing its password', async (url) => {
   const error = await openBackend(url).catch((caught: unknown) => caught);
   expect(error).toMatchObject({ code: 'invalid-argument' });
   expect(inspect(error)).not.toMatch(/sec\/?ret/);
@@ -18,6 +20,6 @@ test.each([
   ['a@b', 'a@b'],
   ['100%', '100%'],
   ['a%2Fb', 'a/b'],
-])('the password %s of an etcd URL is read whole', (written, password) => {
+])('parses the password %s in an etcd URL without truncating it', (written, password) => {
   expect(parseEtcdUrl(`etcd://u:${written}@host`)).toMatchObject({ user: 'u', password });
 });

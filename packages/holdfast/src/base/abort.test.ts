@@ -1,3 +1,5 @@
+/** Tests linking abort signals, and waiting on them without leaking listeners. */
+
 import { describe, expect, test } from 'vitest';
 import { abortable, linkAbort, onAbort } from './abort.ts';
 
@@ -20,7 +22,7 @@ function counted() {
 }
 
 describe('a linked abort', () => {
-  test('follows whichever parent aborts first, with its reason', () => {
+  test('aborts with the reason of whichever parent aborts first', () => {
     const [a, b] = [new AbortController(), new AbortController()];
     const link = linkAbort(a.signal, undefined, b.signal);
     b.abort('b');
@@ -28,17 +30,17 @@ describe('a linked abort', () => {
     expect(link.signal.reason).toBe('b');
   });
 
-  test('is aborted from the start under an aborted parent', () => {
+  test('starts out aborted if a parent is already aborted', () => {
     expect(linkAbort(AbortSignal.abort('gone')).signal.reason).toBe('gone');
   });
 
-  test('can be aborted alone, without an effect on its parents', () => {
+  test('can be aborted without affecting its parents', () => {
     const parent = new AbortController();
     linkAbort(parent.signal).controller.abort('mine');
     expect(parent.signal.aborted).toBe(false);
   });
 
-  test('leaves nothing on a long-lived parent, unlinked or aborted', () => {
+  test("removes its listener from a long-lived parent when it's unlinked or aborted", () => {
     const parent = counted();
     for (let i = 0; i < 100; i++) linkAbort(parent.signal).unlink();
     expect(parent.listeners()).toBe(0);
@@ -50,7 +52,7 @@ describe('a linked abort', () => {
     expect([early.signal.aborted, parent.listeners()]).toEqual([true, 0]);
   });
 
-  test('no longer follows once unlinked', () => {
+  test("ignores its parents once it's unlinked", () => {
     const parent = new AbortController();
     const link = linkAbort(parent.signal);
     link.unlink();
@@ -60,7 +62,7 @@ describe('a linked abort', () => {
 });
 
 describe('an abortable wait', () => {
-  test('settles as the work does and leaves no listener', async () => {
+  test('settles with the promise that it wraps, and removes its listener', async () => {
     const { signal, listeners } = counted();
     expect(await abortable(Promise.resolve(7), signal)).toBe(7);
     await expect(abortable(Promise.reject(new Error('no')), signal)).rejects.toThrow('no');
@@ -68,7 +70,7 @@ describe('an abortable wait', () => {
     expect(listeners()).toBe(0);
   });
 
-  test('rejects with the reason at once, and ignores the outcome of the work', async () => {
+  test('rejects immediately with the abort reason, and ignores how the promise settles', async () => {
     const controller = new AbortController();
     let fail: (error: Error) => void = () => {};
     const work = new Promise<never>((_, reject) => {
@@ -84,7 +86,7 @@ describe('an abortable wait', () => {
   });
 });
 
-test('calls that share a signal share its listener, and the last one removes it', () => {
+test('shares one listener among calls with the same signal, and removes it after the last call', () => {
   const { controller, signal, listeners } = counted();
   const called: number[] = [];
   const forget = Array.from({ length: 20 }, (_, i) => onAbort(signal, () => called.push(i)));

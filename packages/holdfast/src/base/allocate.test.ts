@@ -1,8 +1,10 @@
+/** Tests allocating and copying byte buffers. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { allocate, copyBytes } from './allocate.ts';
 
-test('pieces of every size are zero, of the right length, and never overlap', async () => {
+test('allocated buffers are zeroed, have the requested length, and never overlap', async () => {
   await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 1_500 }), { maxLength: 60 }), (lengths) => {
       const pieces = lengths.map((length) => allocate(length));
@@ -18,7 +20,7 @@ test('pieces of every size are zero, of the right length, and never overlap', as
   );
 });
 
-test('a copy is the part asked for and shares nothing with its source', async () => {
+test('a copy contains the requested range and shares no memory with its source', async () => {
   await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 1_200 }), fc.nat(), fc.nat(), (source, a, b) => {
       const [start, end] = [a % (source.length + 1), b % (source.length + 1)].sort((x, y) => x - y);

@@ -1,3 +1,5 @@
+/** Tests byte string comparison, number encoding, and checksums. */
+
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
@@ -16,7 +18,7 @@ import { crc32c } from './checksum.ts';
 const bytes = (): fc.Arbitrary<Bytes> => fc.uint8Array({ maxLength: 12 });
 
 describe('byte strings', () => {
-  test('are ordered as node orders buffers', async () => {
+  test('sort in the same order as Node.js buffers', async () => {
     await fc.assert(
       fc.property(bytes(), bytes(), (a, b) => {
         expect(Math.sign(compareBytes(a, b))).toBe(Buffer.compare(a, b));
@@ -25,7 +27,7 @@ describe('byte strings', () => {
     );
   });
 
-  test('are ordered in the same way behind a long common beginning', async () => {
+  test('sort correctly when they share a long prefix', async () => {
     await fc.assert(
       fc.property(fc.integer({ min: 55, max: 70 }), bytes(), bytes(), (length, a, b) => {
         const [x, y] = [a, b].map((end) => concatBytes(new Uint8Array(length), end));
@@ -35,13 +37,13 @@ describe('byte strings', () => {
     );
   });
 
-  test('join in order', () => {
+  test('are concatenated in order', () => {
     expect(concatBytes(utf8('a'), utf8(''), utf8('bc'))).toEqual(utf8('abc'));
   });
 });
 
-describe('numbers of fixed width', () => {
-  test('come back as they went in', async () => {
+describe('fixed-width numbers', () => {
+  test('survive a round trip through encoding and decoding', async () => {
     const target = new Uint8Array(16);
     await fc.assert(
       fc.property(
@@ -57,7 +59,7 @@ describe('numbers of fixed width', () => {
     );
   });
 
-  test('sort as bytes the way they sort as numbers', async () => {
+  test("sort in numeric order when they're encoded as bytes", async () => {
     const number = fc.integer({ min: 0, max: 2 ** 48 - 1 });
     await fc.assert(
       fc.property(number, number, (a, b) => {
@@ -71,14 +73,14 @@ describe('numbers of fixed width', () => {
 });
 
 describe('CRC-32C', () => {
-  test('gives the check value of RFC 3720 and of the algorithm', () => {
+  test('matches the published check values, including those in RFC 3720', () => {
     expect(crc32c(utf8('123456789'))).toBe(0xe3069283);
     expect(crc32c(new Uint8Array(32))).toBe(0x8a9136aa);
     expect(crc32c(new Uint8Array(32).fill(0xff))).toBe(0x62a8ab43);
     expect(crc32c(Uint8Array.from({ length: 32 }, (_, i) => i))).toBe(0x46dd794e);
   });
 
-  test('runs on over pieces, and sees every single flipped bit', async () => {
+  test('can be computed in chunks, and detects any single flipped bit', async () => {
     await fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (a, b, at) => {
         const whole = concatBytes(a, b);

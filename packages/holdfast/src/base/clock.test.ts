@@ -1,9 +1,11 @@
+/** Tests the manual clock, and the system clock that keeps counting while the machine sleeps. */
+
 import { describe, expect, test } from 'vitest';
 import { ManualClock, sleep, sleepAwareClock, waitUntil } from './clock.ts';
 import { systemClock } from './node/system.ts';
 
 describe('the manual clock', () => {
-  test('alarms fire in order of time, then of registration, each at its own time', () => {
+  test('fires each alarm at its own time, and breaks ties in the order they were set', () => {
     const clock = new ManualClock();
     const fired: [string, number][] = [];
     clock.wakeAt(20, () => fired.push(['late', clock.now()]));
@@ -19,7 +21,7 @@ describe('the manual clock', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('an alarm set while another fires still fires within the same advance', () => {
+  test('fires an alarm that another alarm sets during the same advance', () => {
     const clock = new ManualClock();
     let fired = 0;
     clock.wakeAt(10, () => clock.wakeAt(clock.now() + 10, () => fired++));
@@ -35,7 +37,7 @@ describe('the manual clock', () => {
     expect(fired).toBe(0);
   });
 
-  test('skipped time fires nothing until time is advanced again', () => {
+  test("doesn't fire alarms for skipped time until it's advanced again", () => {
     const clock = new ManualClock();
     const seen: number[] = [];
     clock.wakeAt(10, () => seen.push(clock.now()));
@@ -45,14 +47,14 @@ describe('the manual clock', () => {
     expect(seen).toEqual([1_000]);
   });
 
-  test('setting the wall clock moves no deadline', () => {
+  test("doesn't move deadlines when the wall clock is set", () => {
     const clock = new ManualClock({ wallMs: 5_000 });
     clock.advance(10);
     clock.setWall(1);
     expect([clock.now(), clock.wall()]).toEqual([10, 1]);
   });
 
-  test('a wait ends at its time, or with the reason of the abort and no alarm left', async () => {
+  test('resolves a wait on time, or rejects it on abort and removes its alarm', async () => {
     const clock = new ManualClock();
     const done = sleep(clock, 10).then(() => 'slept');
     clock.advance(10);
@@ -66,7 +68,7 @@ describe('the manual clock', () => {
   });
 });
 
-/** A machine whose three clocks the test moves. */
+/** Simulates a machine whose three clocks are controlled by the test. */
 function machine() {
   const at = { monotonic: 1_000, uptime: 50_000, wall: 1_700_000_000_000 };
   const timers: { delay: number; fire: () => void }[] = [];
@@ -99,13 +101,13 @@ function machine() {
 }
 
 describe('the clock that counts sleep', () => {
-  test('reads as the monotonic clock while the machine is awake', () => {
+  test('matches the monotonic clock while the machine is awake', () => {
     const { clock, run } = machine();
     run(5_000);
     expect(clock.now()).toBe(5_000);
   });
 
-  test('counts a suspension at the first reading after it', () => {
+  test('includes the time spent suspended in the first reading afterward', () => {
     const { clock, run, suspend } = machine();
     run(100);
     clock.now();
@@ -125,7 +127,7 @@ describe('the clock that counts sleep', () => {
     },
   );
 
-  test('does not take another source of the uptime for sleep, and counts the next suspension', () => {
+  test("doesn't mistake a jump in the reported uptime for sleep, and still counts the next suspension", () => {
     const { at, clock, run, suspend } = machine();
     for (const change of [480_000, -900_000, 480_000]) {
       at.uptime += change;
@@ -140,7 +142,7 @@ describe('the clock that counts sleep', () => {
   test.each([
     ['the process is stopped', 'run'],
     ['the machine sleeps', 'suspend'],
-  ] as const)('is right if %s between two readings of its sources', (_, pass) => {
+  ] as const)('stays accurate if %s between two readings of the underlying clocks', (_, pass) => {
     for (const count of [1, 2, 3, 4, 5, 6]) {
       const { clock, hooks, ...moves } = machine();
       let readings = 0;
@@ -155,7 +157,7 @@ describe('the clock that counts sleep', () => {
     }
   });
 
-  test('does not follow the wall clock, forward or back', () => {
+  test('ignores changes to the wall clock in either direction', () => {
     const { at, clock, run } = machine();
     run(10);
     at.wall += 3_600_000;
@@ -165,7 +167,7 @@ describe('the clock that counts sleep', () => {
     expect(clock.now()).toBe(20);
   });
 
-  test('takes the coarseness of the uptime for noise, and never goes back', () => {
+  test('ignores small errors in the uptime, and never goes backward', () => {
     const { at, clock, run } = machine();
     let last = 0;
     for (let i = 0; i < 200; i++) {
@@ -178,7 +180,7 @@ describe('the clock that counts sleep', () => {
     expect(last).toBe(200 * 97);
   });
 
-  test('a timer that comes early waits for the rest, a long wait is cut into pieces', () => {
+  test('waits again if a timer fires early, and splits a long wait into shorter timers', () => {
     const { clock, timers, run } = machine();
     let woken = 0;
     const fire = (): void => timers.shift()?.fire();
@@ -195,13 +197,13 @@ describe('the clock that counts sleep', () => {
     expect([woken, timers.length]).toEqual([1, 0]);
   });
 
-  test('a cancelled wake leaves no timer behind', () => {
+  test('leaves no timer behind when an alarm is canceled', () => {
     const { clock, timers } = machine();
     clock.wakeAt(1_000, () => {})();
     expect(timers).toEqual([]);
   });
 
-  test('the machine itself: time passes and a wake comes no sooner than asked', async () => {
+  test('advances on the real machine, and never fires an alarm early', async () => {
     const start = systemClock.now();
     await sleep(systemClock, 20);
     expect(systemClock.now() - start).toBeGreaterThanOrEqual(20);

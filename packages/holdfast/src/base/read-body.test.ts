@@ -1,3 +1,5 @@
+/** Tests reading an HTTP body with a size limit. */
+
 import { expect, test, vi } from 'vitest';
 import { text } from './bytes.ts';
 import { readBody } from './read-body.ts';
@@ -8,7 +10,7 @@ test('a body is read up to its limit', async () => {
   expect((await readBody(new Response(null), undefined))?.length).toBe(0);
 });
 
-test('a body in several parts gets memory that contains nothing else', async () => {
+test('a body that arrives in several chunks gets its own buffer', async () => {
   const parts = new ReadableStream({
     start(controller) {
       for (const part of ['ab', 'c', 'de']) controller.enqueue(Buffer.from(part));

@@ -1,3 +1,5 @@
+/** Tests how concurrent requests for one key share a read. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { SharedReads } from './shared-reads.ts';
@@ -13,7 +15,7 @@ function start() {
   return { reads, get };
 }
 
-test('requests that arrive during a read share the next one, and never get an older result', async () => {
+test('requests that arrive during a read share the next read, so they never get a stale result', async () => {
   const { reads, get } = start();
   const results = [get(), get(), get()];
   expect(reads).toHaveLength(1);
@@ -36,7 +38,7 @@ test('a failed read does not fail the requests that wait for the next one', asyn
   expect(await second).toBe('again');
 });
 
-test('a read starts at once unless one for its key is running', async () => {
+test('a read starts immediately unless another read of its key is running', async () => {
   const { reads, get } = start();
   void get('a');
   void get('b');

@@ -1,3 +1,5 @@
+/** Tests decoding URLs and formatting them for display. */
+
 import { expect, test } from 'vitest';
 import { decodeComponent, withoutCredentials } from './url.ts';
 
@@ -16,6 +18,6 @@ test.each([
   expect(withoutCredentials(url)).toBe(shown);
 });
 
-test('a component is decoded unless it is malformed', () => {
+test("a URL component is decoded unless it's malformed", () => {
   expect(['a%40b', '100%'].map(decodeComponent)).toEqual(['a@b', '100%']);
 });

@@ -1,4 +1,7 @@
-/** Arguments that would be ignored are rejected, because the command wouldn't do what the user meant. */
+/**
+ * Tests that commands reject arguments that they would otherwise ignore, because they wouldn't do
+ * what the user meant.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -14,7 +17,7 @@ import { command as cron } from './schedules/cron.ts';
 test.each([
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
-])('%s of another verb is rejected', async (option, command, args) => {
+])('rejects %s, which belongs to another subcommand', async (option, command, args) => {
   await expect(command.run(args)).rejects.toThrow(`Unknown option '${option}'`);
 });
 
@@ -40,7 +43,7 @@ test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
   },
 );
 
-test('an unknown verb is rejected', async () => {
+test('rejects an unknown subcommand', async () => {
   await expect(guard.run(['htp'])).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
@@ -53,11 +56,11 @@ test.each([
   ['Too many arguments', cron, 'pause a b'],
   ["Missing required argument 'name'", cron, 'history'],
   ['Expected a whole number of at least 1', cron, 'history billing --limit 0'],
-])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
+])('invalid arguments fail with the message "%s" (%#)', async (text, command, line) => {
   expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
 });
 
-test('an address has a port up to 65535, and may have a host', () => {
+test('a listen address needs a port of at most 65535, and the host is optional', () => {
   expect(hostAndPort('listen', '65535')).toStrictEqual({ port: 65_535 });
   expect(hostAndPort('listen', ':80')).toStrictEqual({ port: 80 });
   expect(hostAndPort('listen', '[::1]:80')).toEqual({ host: '::1', port: 80 });

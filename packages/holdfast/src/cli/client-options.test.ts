@@ -1,4 +1,4 @@
-/** Checks how commands find their locks. */
+/** Tests how commands decide which lock backend to use. */
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
@@ -10,7 +10,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-test('the locks are at --url, or at HOLDFAST_URL, or in a directory of the user', () => {
+test('commands use --url, then HOLDFAST_URL, and then a per-user default directory', () => {
   vi.stubEnv('XDG_STATE_HOME', '');
   expect(urlOf({})).toBe(join(homedir(), '.local', 'state', 'holdfast'));
   vi.stubEnv('XDG_STATE_HOME', '/state');
@@ -19,7 +19,7 @@ test('the locks are at --url, or at HOLDFAST_URL, or in a directory of the user'
   expect([urlOf({}), urlOf({ url: 'etcd://b' })]).toEqual(['etcd://a', 'etcd://b']);
 });
 
-test('only the default directory gets the warning about several machines', () => {
+test("only the default directory triggers the warning that locks don't span machines", () => {
   const warned = vi.spyOn(console, 'error').mockImplementation(() => {});
   warnIfLocal({ url: './locks' });
   expect(warned).not.toHaveBeenCalled();
@@ -36,6 +36,6 @@ test.each([
   expect(process.env.HOLDFAST_URL).toBe(exported);
 });
 
-test('a host name does not become the path of a directory', () => {
+test("a host name isn't mistaken for a directory path", () => {
   expect(() => exportUrlToChildren({ url: 'db.internal' })).toThrow('has no scheme');
 });

@@ -1,4 +1,4 @@
-/** Completes command lines in real shells. */
+/** Tests tab completion in real shells. */
 import { execFile } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -12,7 +12,7 @@ import { connect, type LockClient } from '../client/client.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
 
-/** Completion gives up after two seconds, which a busy machine may exceed. So the tests retry. */
+/** Completion gives up after two seconds, which a busy machine may exceed, so the tests retry. */
 const PRESS_AGAIN = { timeout: 120_000 };
 
 let home = '';
@@ -41,7 +41,7 @@ async function run(program: string, script: string): Promise<string[]> {
   return stdout.trimEnd().split('\n');
 }
 
-/** Each prints what the shell offers for the last word. */
+/** For each shell, a script that prints the completions for the last word. */
 const SHELLS: Readonly<Record<string, (words: readonly string[]) => string>> = {
   bash: (words) => `eval "$(holdfast completion bash)"
     COMP_WORDS=(${words.join(' ')}) COMP_CWORD=${words.length - 1}
@@ -70,7 +70,7 @@ test.each([
   ['cron his', ['history']],
   ['help lock bre', ['break']],
   ['witness run s', ['']],
-])('after "%s" %j is offered', async (line, offered) => {
+])('completing "%s" offers %j', async (line, offered) => {
   const offer = (): Promise<string[]> => run('sh', `holdfast completion words -- ${line}`);
   await expect.poll(offer, PRESS_AGAIN).toEqual(offered);
 });

@@ -1,3 +1,5 @@
+/** Tests the HTTP server that exposes the CLI's metrics. */
+
 import { Gauge, Registry } from 'prom-client';
 import { expect, onTestFinished, test } from 'vitest';
 import { listenAt } from './address.ts';

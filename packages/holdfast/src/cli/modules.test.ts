@@ -1,3 +1,5 @@
+/** Tests that each command only loads the modules that it needs. */
+
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -22,7 +24,7 @@ const RUN = [
 ];
 const LOADED_ONLY = ['run', 'lead', 'kv watch', 'console', 'store copy', 'store adopt'];
 
-test('commands on a directory load neither the rest of their group nor the etcd package', async () => {
+test("a command on a directory store doesn't load its sibling commands or the etcd package", async () => {
   const coverage = temporaryDirectory();
   const program = `
     const { loadProgram, runProgram } = await import('${SOURCES}cli/program.ts');

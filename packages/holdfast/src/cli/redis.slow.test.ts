@@ -44,10 +44,11 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     vi.stubEnv('HOLDFAST_URL', url).stubEnv('HOLDFAST_PASSWORD', 'secret');
   });
   afterEach(() => void vi.unstubAllEnvs());
-  // The processes of a test end first.
+  // Registering the cleanup here makes it run last, after the test's own processes have been
+  // stopped.
   beforeEach(() => onTestFinished(() => server.stop()));
 
-  test('locks are taken, shown, renewed, broken and released', async () => {
+  test('the lock commands can take, show, renew, break, and release a lock', async () => {
     const grant = await out('lock', 'take', 'a');
     const token = await out('lock', 'token', grant);
     expect(await out('ls')).toContain(token);
@@ -62,7 +63,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     });
   });
 
-  test('values are written, read and deleted', async () => {
+  test('the kv commands can write, read, and delete a value', async () => {
     await out('kv', 'put', 'k', 'v');
     expect(await out('kv', 'get', 'k')).toBe('v');
     await out('kv', 'del', 'k');
@@ -81,7 +82,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     expect(await out('cron', 'ls')).toContain('* * * * * *');
   });
 
-  test('after a loss, a queue without a holder is shown', async () => {
+  test('after data loss, the commands show a lock that has waiters but no holder', async () => {
     const [, address] = await waitForOutput(start('console', '--port', '0'), /console: (\S+)/);
     await using locks = await connect(url, { ttl: '1m', log: () => {} });
     await locks.withLock('a', () => {});
@@ -103,7 +104,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     });
   });
 
-  test('copy moves a store there and back, and says how to name it', async () => {
+  test('copy moves a store to Redis and back, and prints the backend ID to add to the URL', async () => {
     const [first, last] = [temporaryDirectory(), temporaryDirectory()];
     await out('kv', 'put', 'k', 'v', '--url', first);
     const before = Number(
@@ -116,7 +117,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     expect(await out('kv', 'get', 'k', '--url', last)).toBe('v');
   });
 
-  test('advance raises the tokens, and adopt changes the name', async () => {
+  test('advance raises the tokens, and adopt changes the backend ID', async () => {
     await out('store', 'advance', '--above', String(2 ** 47));
     expect(await out('store', 'adopt', url, 'shop')).toContain('?backendId=shop');
     const grant = await out('lock', 'take', 'a', '--url', `${url}?backendId=shop`);
@@ -157,7 +158,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     });
   });
 
-  test('backup rejects it and suggests a copy', async () => {
+  test('backup rejects a Redis URL and suggests copy instead', async () => {
     expect(await run('store', 'backup', join(temporaryDirectory(), 'file'))).toEqual(
       failed(EXIT.usage, 'holdfast store copy'),
     );

@@ -1,3 +1,5 @@
+/** Tests the output of `holdfast simulator`. */
+
 import { afterEach, expect, test, vi } from 'vitest';
 import { command } from './simulator.ts';
 
@@ -28,14 +30,14 @@ test('stale caches are reported as broken, even though theory predicts them', as
   );
 });
 
-test('advice is printed for programs, too', async () => {
+test('advice can also be printed as JSON', async () => {
   const { options } = JSON.parse(
     await print('advise', '--members', '3', '--faults', 'none', '--json'),
   );
   expect(options[0]).toMatchObject({ name: 'Central coordinator', unsafe: 0, stuck: 0 });
 });
 
-test('advice ends with something to use', async () => {
+test('advice ends with a concrete recommendation and a code sample', async () => {
   expect(await print('advise', '--faults', 'none', '--resource', 'redis')).toMatch(
     /Use Redis, with a guard.*TTL: 10 s.*withLock.*;$/s,
   );
@@ -49,6 +51,6 @@ test.each([
   [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
   [['advise', '--delay', '0s'], '--delay must be greater than 0'],
   [['advise', '--medium', 'smoke'], 'one of: links, radio, antenna'],
-])('holdfast simulator %j is refused', async (args, message) => {
+])('holdfast simulator %j is rejected', async (args, message) => {
   await expect(async () => command.run(args)).rejects.toThrow(message);
 });

@@ -15,7 +15,7 @@ import { HoldfastError } from '../model/errors.ts';
 import { delay, delayResponse, failWith, onMethod } from '../testing/verdicts.ts';
 
 describe.each(GRANTS)('a call for %s', (_, take) => {
-  it('leaves no lock request behind, at whichever step it is aborted', async () => {
+  it("leaves no lock request behind, no matter when it's aborted", async () => {
     const { locks, link, pass, finish, queues } = await setUp();
     link.inject(onMethod('apply', delay(2, delayResponse(2))));
     const ends = new Set<string>();
@@ -33,7 +33,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
     expect(ends).toEqual(new Set(['rejected', 'held']));
   });
 
-  it('has an unknown outcome if it is aborted in an outage; the lock request then goes, and the session stays', async () => {
+  it("has an unknown outcome if it's aborted during an outage, and later withdraws its lock request", async () => {
     const { locks, link, pass, finish, queues } = await setUp();
     const kept = await locks.acquire('kept');
     const outage = link.inject(onMethod('apply', NEVER_ANSWERED));
@@ -57,7 +57,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
     });
   });
 
-  it('leaves nothing behind if it was applied, but answered with a lasting error', async () => {
+  it('leaves no lock request behind if the backend applied it but returned a permanent error', async () => {
     const { locks, backend, link, pass, finish, queues } = await setUp();
     const reset = new HoldfastError('internal', 'the stream was reset', { outcome: 'unknown' });
     link.apply = (batch) => backend.apply(batch).then(() => Promise.reject(reset));
@@ -68,7 +68,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
 });
 
 describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
-  it('that is taken is not reported as an outage', async () => {
+  it('that is held fails with `not-acquired`, not as an outage', async () => {
     const { locks, other, link, finish } = await setUp();
     await take(other);
     link.inject(() => delayResponse(100));
@@ -77,7 +77,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
     });
   });
 
-  it('that is free is not reported as taken', async () => {
+  it('that is free times out with `unavailable`, not `not-acquired`', async () => {
     const { locks, link, finish } = await setUp();
     link.inject(() => delayResponse(30));
     await expect(finish(take(locks, { waitTimeout: 1 }))).rejects.toMatchObject({
@@ -97,7 +97,7 @@ describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
 });
 
 it.each(LOCKS)(
-  'a timeout of the signal ends the wait for %s like `waitTimeout`',
+  'a signal that times out ends the wait for %s the same way as `waitTimeout`',
   async (_, take) => {
     const { locks, other } = await setUp();
     await take(other);
@@ -111,7 +111,7 @@ it.each(LOCKS)(
   },
 );
 
-it('`tryAcquire` without a response only returns undefined if the lock is taken', async () => {
+it("`tryAcquire` only returns undefined if the lock is held, not just because there's no response", async () => {
   const { locks, other, link, finish } = await setUp();
   await other.acquire('taken');
   link.inject(onMethod('apply', NEVER_ARRIVES));
@@ -121,7 +121,7 @@ it('`tryAcquire` without a response only returns undefined if the lock is taken'
   });
 });
 
-it('a waiter leaves the queue with the error if its notices are refused', async () => {
+it('a waiter fails and leaves the queue if the backend rejects its request for notices', async () => {
   const { locks, other, link, pass, finish, queues } = await setUp();
   await other.acquire('a');
   link.inject(onMethod('notices', failWith('permission-denied')));
@@ -131,7 +131,7 @@ it('a waiter leaves the queue with the error if its notices are refused', async 
 });
 
 it.each(['unavailable', 'epoch-regressed'] as const)(
-  'after %s, a waiter pauses, and then learns of its grant',
+  'after %s, a waiter backs off and then finds out that it got the lock',
   async (code) => {
     const { locks, other, link, pass, finish } = await setUp();
     const held = await other.acquire('a');
@@ -145,8 +145,8 @@ it.each(['unavailable', 'epoch-regressed'] as const)(
   },
 );
 
-it.each(['its session has ended', 'a new epoch has begun'])(
-  'a waiter joins again after %s',
+it.each(['its session has ended', 'a new epoch has started'])(
+  'a waiter rejoins the queue after %s',
   async (what) => {
     const { locks, other, backend, pass, finish, queues } = await setUp();
     const held = await other.acquire('a');
@@ -161,7 +161,7 @@ it.each(['its session has ended', 'a new epoch has begun'])(
   },
 );
 
-it('a lock request on several locks fails at once when one is released by force while it waits', async () => {
+it('a request for several locks fails immediately if one is forcibly released while it waits', async () => {
   const { locks, other, pass, queues } = await setUp();
   await other.acquire('y');
   const waiting = trackSettlement(locks.acquire(['x', 'y']));
@@ -189,7 +189,7 @@ it("doesn't grant a lock that was forcibly released before the response arrived"
   expect(kept.held).toBe(true);
 });
 
-it('a nested lock waits behind a lock request on both locks until that lock request gives up', async () => {
+it("a nested lock waits behind another client's request for both locks until that request times out", async () => {
   const { locks, other, pass } = await setUp();
   await locks.acquire('a');
   const both = trackSettlement(other.acquire(['a', 'b'], { waitTimeout: '1s' }));
@@ -201,7 +201,7 @@ it('a nested lock waits behind a lock request on both locks until that lock requ
   expect([both.error, inner.value?.held]).toMatchObject([{ code: 'not-acquired' }, true]);
 });
 
-it('a call that holds a permit may wait for another one, unless it holds all', async () => {
+it('a call that holds a permit can wait for another, unless it already holds all of them', async () => {
   const { locks, pass } = await setUp();
   const semaphore = locks.semaphore('x', 2);
   const [first, within] = [await semaphore.acquire(), await semaphore.acquire()];

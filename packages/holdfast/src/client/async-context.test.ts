@@ -16,7 +16,7 @@ async function observe() {
   const storage = new AsyncLocalStorage<string>();
   const calls = new Set<string>();
   const timers = new Set<{ readonly context: string | undefined }>();
-  // Like a real timer, it fires in the context in which it was set.
+  // Like a real timer, this one fires in the async context where it was set.
   const wakeAt = (atMs: number, wake: () => void) => {
     const [timer, resume] = [{ context: storage.getStore() }, captureContexts()];
     timers.add(timer);
@@ -37,14 +37,14 @@ const REQUESTS: Record<string, (locks: LockClient) => unknown> = {
     await locks.cooldown('a', '1s');
     await locks.withLock('a', () => {});
   },
-  'is refused by a guard': (locks) =>
+  'is rejected by a guard': (locks) =>
     locks.reportRejection({ guard: 'file', resource: 'a', token: 1 }),
   'opens a view': (locks) => locks.view('a/').ready(),
   'defines a schedule': (locks) => locks.schedule('s', '0 0 1 1 *', () => {}),
 };
 
 test.each(Object.entries(REQUESTS))(
-  'no timer and no call to the backend keeps the context of a request that %s',
+  "timers and backend calls don't keep the async context of a request that %s",
   async (_, request) => {
     const { locks, storage, calls, timers, pass, finish } = await observe();
     await finish(storage.run('request', async () => await request(locks)));

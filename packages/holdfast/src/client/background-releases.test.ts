@@ -1,3 +1,5 @@
+/** Tests releases that are sent in the background after `withLock` has returned. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { openMemoryBackend } from '../testing/index.ts';
@@ -5,7 +7,10 @@ import { connect, type LockClient } from './client.ts';
 
 const nothing = (): void => {};
 
-/** The backend holds back each batch with a release, until `deliver` is called. */
+/**
+ * Creates clients whose backend delays every batch that contains a release until `deliver` is
+ * called.
+ */
 async function setUp(releaseInBackground = true) {
   const backend = openMemoryBackend();
   const delivery = Promise.withResolvers<void>();
@@ -32,12 +37,15 @@ async function hasSettled(call: Promise<unknown>): Promise<boolean> {
   return settle.mock.calls.length > 0;
 }
 
-test.each([true, false])('run returns before its release is answered: %s', async (option) => {
-  const { locks } = await setUp(option);
-  expect(await hasSettled(locks.withLock('a', nothing))).toBe(option);
-});
+test.each([true, false])(
+  '`withLock` returns before its release is confirmed only with `releaseInBackground`: %s',
+  async (option) => {
+    const { locks } = await setUp(option);
+    expect(await hasSettled(locks.withLock('a', nothing))).toBe(option);
+  },
+);
 
-test('a release travels with the next lock request, or alone at once', async () => {
+test("a release is batched with the next lock request, or sent right away if there isn't one", async () => {
   const { locks, batches, deliver } = await setUp();
   deliver();
   await locks.withLock('a', nothing);
@@ -54,7 +62,7 @@ const FINDS_FREE: Record<string, (locks: LockClient) => Promise<unknown>> = {
 };
 
 test.each(Object.entries(FINDS_FREE))(
-  'only another client finds the lock taken: %s',
+  'only other clients see the lock as held while its release is pending: %s',
   async (_, findsFree) => {
     const { locks, other, deliver } = await setUp();
     await locks.withLock('a', nothing);
@@ -66,7 +74,7 @@ test.each(Object.entries(FINDS_FREE))(
   },
 );
 
-test('a release holds up no other name, and no call beyond its wait', async () => {
+test("a pending release doesn't block other locks, or delay a call past its `waitTimeout`", async () => {
   const { locks } = await setUp();
   await locks.withLock('a', nothing);
   expect(await hasSettled(locks.acquire('b', { ttl: '1m' }))).toBe(true);
@@ -74,13 +82,13 @@ test('a release holds up no other name, and no call beyond its wait', async () =
   await expect(limited).rejects.toMatchObject({ outcome: 'rejected' });
 });
 
-test('of two sessions that release one name, the second awaits its answer', async () => {
+test("when two sessions release the same name, the second waits for the backend's response", async () => {
   const { locks } = await setUp();
   const inner = () => locks.semaphore('a', 2).run(nothing);
   expect(await hasSettled(locks.semaphore('a', 2, { ttl: '1m' }).run(inner))).toBe(false);
 });
 
-test('release() and a run that had to wait still await the answer', async () => {
+test("release() waits for the backend's response, and so does a `withLock` that had to queue", async () => {
   const { locks, other } = await setUp();
   await other.acquire('a');
   const worked = Promise.withResolvers<void>();
@@ -90,7 +98,7 @@ test('release() and a run that had to wait still await the answer', async () => 
   expect(await hasSettled((await locks.acquire('b', { ttl: '1m' })).release())).toBe(false);
 });
 
-test('close frees a lock whose release has not arrived', async () => {
+test("close frees a lock whose release hasn't reached the backend yet", async () => {
   const { locks, other } = await setUp();
   await locks.withLock('a', nothing);
   await locks.close();

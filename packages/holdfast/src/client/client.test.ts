@@ -11,7 +11,7 @@ import { ManualClock } from '../base/clock.ts';
 import { connect } from './client.ts';
 
 it.each(['etcd', 'postgres'])(
-  '%s: after the time limit no connection keeps the process running',
+  '%s: no connection keeps the process alive after connect times out',
   async (scheme) => {
     const sockets = new Set<Socket>();
     const silent = createServer((socket) => {
@@ -31,7 +31,7 @@ it.each(['etcd', 'postgres'])(
 );
 
 it.each(['etcd', 'postgres'])(
-  '%s: a refused connection is logged at once, and is the cause of the error',
+  "%s: a refused connection is logged immediately, and becomes the error's `cause`",
   async (scheme) => {
     const server = createServer().listen(0, '127.0.0.1');
     await once(server, 'listening');
@@ -71,7 +71,7 @@ it('suggests the etcd scheme for the URL of a Unix socket', async () => {
   await expect(connect('unix:/run/locks.sock')).rejects.toThrow('use etcd+unix:/run/locks.sock');
 });
 
-it('refuses times that are probably meant in seconds', async () => {
+it('rejects durations that were probably meant as seconds', async () => {
   const text = "600 means 600 ms, which may not be what you intended. Use '600s'";
   await expect(connect('memory:', { ttl: 600 })).rejects.toThrow(text);
   await using locks = await connect('memory:', { ttl: '600ms' });
@@ -83,18 +83,18 @@ it('refuses times that are probably meant in seconds', async () => {
   await expect(locks.cooldown('b', hour)).rejects.toThrow("Use '3600s'");
 });
 
-it('asks for the unit of a time', async () => {
+it("asks for a unit when a duration doesn't have one", async () => {
   await using locks = await connect('memory:');
   await expect(locks.acquire('a', { waitTimeout: '5' })).rejects.toThrow('with a unit');
 });
 
-it('takes a time in days', async () => {
+it('accepts a duration in days', async () => {
   await using locks = await connect('memory:');
   await locks.cooldown('a', '2d');
   expect((await locks.inspect('a')).holder!.ttlLeftMs! / 3_600_000).toBeCloseTo(48);
 });
 
-it('a grant that is used after its release says that its work must be awaited', async () => {
+it('using a grant after its release fails with a hint about a missing `await`', async () => {
   await using locks = await connect('memory:');
   const grant = await locks.acquire('a');
   await grant.release();
@@ -107,7 +107,7 @@ it.each([
   ['semaphore', ['s', 2]],
   ['barrier', ['b']],
   ['group', ['g']],
-] as const)('%s refuses options that it would ignore', async (primitive, given) => {
+] as const)('%s rejects options that it would ignore', async (primitive, given) => {
   await using locks = await connect('memory:');
   const make = (...extra: unknown[]): unknown =>
     Reflect.apply(locks[primitive], locks, [...given, ...extra]);
@@ -117,7 +117,7 @@ it.each([
   );
 });
 
-it('the methods of a leadership and the stop of a schedule work without their object', async () => {
+it("a leadership's methods and a schedule's `stop` still work when they're destructured", async () => {
   await using locks = await connect('memory:');
   const { proclaim, resign } = await locks.election('e').campaign();
   await proclaim('new');
@@ -127,11 +127,11 @@ it('the methods of a leadership and the stop of a schedule work without their ob
   await stop();
 });
 
-it('without `waitTimeout`, connect does not try an unreachable backend again', async () => {
+it("without `waitTimeout`, connect doesn't retry an unreachable backend", async () => {
   await expect(connect('postgres://127.0.0.1:1/a')).rejects.toMatchObject({ code: 'unavailable' });
 });
 
-it('close closes the backend only if connect has opened it', async () => {
+it('close only closes the backend if connect opened it', async () => {
   const owner = await connect('memory:');
   const guest = await connect(owner.backend);
   await guest.close();
@@ -140,7 +140,7 @@ it('close closes the backend only if connect has opened it', async () => {
   await expect(owner.backend.status()).rejects.toMatchObject({ code: 'closed' });
 });
 
-it('a call that close interrupts fails only after the code that awaits the close', async () => {
+it("a call that's interrupted by `close` rejects only after `close` has resolved", async () => {
   const locks = await connect('memory:');
   await locks.barrier('a').hold();
   const order: string[] = [];

@@ -1,3 +1,5 @@
+/** Tests graceful shutdown, where `close` waits for running callbacks. */
+
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
@@ -21,7 +23,10 @@ const STARTS: Record<string, Start> = {
     locks.election('a').lead(({ signal }) => Promise.all([work(), once(signal, 'abort')])),
 };
 
-/** Closes the client during the work. Returns whether the work could still take another lock. */
+/**
+ * Closes the client while a callback is running. Returns whether the callback could still take
+ * another lock.
+ */
 async function closeDuring(start: Start, drain: string | undefined): Promise<boolean> {
   const locks = await connect('memory:', QUIET);
   const begun = Promise.withResolvers<void>();
@@ -36,10 +41,13 @@ async function closeDuring(start: Start, drain: string | undefined): Promise<boo
   return isDone;
 }
 
-test.each(Object.entries(STARTS))('only a drain waits for the work: %s', async (_, start) => {
-  expect(await closeDuring(start, '1h')).toBe(true);
-  expect(await closeDuring(start, undefined)).toBe(false);
-});
+test.each(Object.entries(STARTS))(
+  "`close` only waits for running callbacks if it's asked to drain: %s",
+  async (_, start) => {
+    expect(await closeDuring(start, '1h')).toBe(true);
+    expect(await closeDuring(start, undefined)).toBe(false);
+  },
+);
 
 test("a drain doesn't wait for a candidate, and rejects new schedules", async () => {
   await using leader = await connect('memory:');
@@ -85,7 +93,7 @@ test.each(['run', 'lead'] as const)(
   },
 );
 
-test('a drain ends a leader that works within another grant', async () => {
+test("a drain stops a leader that's running within another lock", async () => {
   const locks = await connect('memory:');
   const begun = Promise.withResolvers<void>();
   const running = locks.withLock('a', (within) =>
@@ -107,7 +115,7 @@ test('a drain waits until a cooldown has started', async () => {
   expect([isFirst, await other.tryAcquire('a')]).toEqual([true, undefined]);
 });
 
-test('a client that closes delays only the locks that it has held', async () => {
+test('closing a client only applies the lock delay to locks that it actually held', async () => {
   const { locks, other, pass, finish, queues } = await setUp();
   const held = await other.acquire('awaited');
   await locks.acquire('held', { lockDelay: '1h' });
@@ -130,7 +138,8 @@ test("a graceful shutdown finishes while Jest's fake timers have replaced `queue
   const fake = vi.spyOn(globalThis, 'queueMicrotask').mockImplementation(() => {});
   const closed = vi.fn();
   void locks.close({ drain: '20s' }).then(closed);
-  // The drain starts synchronously, and other test files share this process.
+  // Other test files share this process, so restore the global right away. The drain has already
+  // started by then.
   fake.mockRestore();
   await expect.poll(() => closed).toHaveBeenCalled();
 });

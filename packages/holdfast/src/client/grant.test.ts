@@ -4,7 +4,7 @@ import { GRANTS, NEVER_ARRIVES, setUp } from '#support/clients.ts';
 import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { onMethod } from '../testing/verdicts.ts';
 
-it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
+it("a listener that throws doesn't stop a lost session's other grants from ending", async () => {
   const { locks, backend, pass, logged } = await setUp();
   const [first, { signal }] = [await locks.acquire('a'), await locks.acquire('b')];
   first.onEnd(() => {
@@ -16,7 +16,7 @@ it('a listener that throws does not keep the other grants of a lost session from
   expect(logged).toContain('A listener on the grant threw an error: Error: broken');
 });
 
-it('after a forced release the holder learns the reason, and gives up its other names', async () => {
+it('after a forced release, the holder gets the reason and releases its other locks', async () => {
   const { locks, other, pass, queues } = await setUp();
   const grant = await locks.acquire(['a', 'b']);
   await other.forceRelease('a', { reason: 'a jam' });
@@ -25,7 +25,7 @@ it('after a forced release the holder learns the reason, and gives up its other 
   expect([await queues(), grant.session.isIdle]).toEqual([[], true]);
 });
 
-it('a run that is paused past its deadline names the causes, and does not say that nothing happened', async () => {
+it("a callback that's paused past its deadline fails with an unknown outcome and the likely causes", async () => {
   const { locks, clock } = await setUp();
   await expect(locks.withLock('a', () => clock.skip(15_000))).rejects.toMatchObject({
     code: 'lock-lost',
@@ -54,16 +54,19 @@ it.each(GRANTS)(
   },
 );
 
-it.each(GRANTS)('%s whose release is refused ends with its session', async (_, take) => {
-  const { locks, link, pass, queues } = await setUp();
-  const grant = await take(locks);
-  link.apply = async () => [
-    { type: 'rejected', code: 'permission-denied', message: 'no longer yours' },
-  ];
-  await grant.release();
-  await pass();
-  expect([await queues(), grant.session.alive]).toEqual([[], false]);
-});
+it.each(GRANTS)(
+  '%s is freed along with its session if the backend rejects the release',
+  async (_, take) => {
+    const { locks, link, pass, queues } = await setUp();
+    const grant = await take(locks);
+    link.apply = async () => [
+      { type: 'rejected', code: 'permission-denied', message: 'no longer yours' },
+    ];
+    await grant.release();
+    await pass();
+    expect([await queues(), grant.session.alive]).toEqual([[], false]);
+  },
+);
 
 it('a grant that is acquired while the client closes is lost', async () => {
   let grants = 0;
@@ -84,7 +87,7 @@ it('a grant that is acquired while the client closes is lost', async () => {
   expect(grants).toBeGreaterThan(0);
 });
 
-it('a holder learns of a waiter for any of its names, and reads nothing while none comes', async () => {
+it("`wanted` resolves when any of the grant's locks gets a waiter, and doesn't poll until then", async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const [follow, read] = [vi.spyOn(link, 'followHolders'), vi.spyOn(link, 'queues')];
   const grant = await locks.acquire(['a', 'b']);
@@ -112,7 +115,7 @@ it('`wanted` resolves with false when the grant ends or the client closes', asyn
   expect(await closed).toBe(false);
 });
 
-it('a listener that is added after the end is called at once', async () => {
+it("a listener that's added after the grant has ended is called immediately", async () => {
   const { locks } = await setUp();
   const grant = await locks.acquire('a');
   await grant.release();

@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { setUp } from '#support/clients.ts';
 import { delayResponse, onMethod } from '../testing/verdicts.ts';
 
-test('a time limit and a session leave no timer', async () => {
+test("timeouts and sessions don't leave timers behind", async () => {
   const { locks, other, clock, finish, pass } = await setUp();
   await locks.withLock('a', () => {}, { ttl: '1h', holdTimeout: '1h' });
   await finish(Promise.all([locks.close(), other.close()]));

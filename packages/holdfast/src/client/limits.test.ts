@@ -19,8 +19,8 @@ const CALLS: [string, (locks: LockClient, options: WaitOptions) => Promise<unkno
   ['a view', (locks, options) => locks.view('x').refresh(options)],
 ];
 
-describe.each(CALLS)('while the backend is silent, a call for %s', (_, call) => {
-  it.each([100, 2 * TTL_MS])('ends after a `waitTimeout` of %d ms', async (waitTimeout) => {
+describe.each(CALLS)('while the backend is unresponsive, a call for %s', (_, call) => {
+  it.each([100, 2 * TTL_MS])('fails after a `waitTimeout` of %d ms', async (waitTimeout) => {
     const { locks, link, finish } = await setUp();
     link.inject(() => NEVER_ARRIVES);
     await expect(finish(call(locks, { waitTimeout }), waitTimeout + 75)).rejects.toMatchObject({
@@ -28,7 +28,7 @@ describe.each(CALLS)('while the backend is silent, a call for %s', (_, call) => 
     });
   });
 
-  it('ends with its signal, and with its client', async () => {
+  it('fails when its signal aborts or its client closes', async () => {
     const { locks, link, pass, finish } = await setUp();
     link.inject(() => NEVER_ARRIVES);
     const caller = new AbortController();
@@ -45,7 +45,7 @@ describe.each(CALLS)('while the backend is silent, a call for %s', (_, call) => 
   });
 });
 
-it('`close` frees what the client holds, and resolves, before the calls end', async () => {
+it("`close` releases the client's locks and resolves before the interrupted calls reject", async () => {
   const { locks, link, pass, finish, queues } = await setUp();
   link.inject(onMethod('end', delay(50)));
   await locks.acquire('held');
@@ -67,7 +67,7 @@ it.each<[string, (locks: LockClient) => AsyncGenerator<unknown>]>([
   ['observers of an election', (locks) => locks.election('a').observe()],
   ['events of a group', (locks) => locks.group('a').events()],
   ['changes of a view', (locks) => locks.view('a').changes()],
-])('%s end without an error when the client closes', async (_, read) => {
+])('%s finish without an error when the client closes', async (_, read) => {
   const { locks, other } = await setUp();
   await other.group('a').join();
   const [waiting, busy] = [read(locks), read(locks)];
@@ -77,7 +77,7 @@ it.each<[string, (locks: LockClient) => AsyncGenerator<unknown>]>([
   expect([await next, await busy.next()]).toMatchObject([{ done: true }, { done: true }]);
 });
 
-it('a call that was not awaited before `close` names its lock', async () => {
+it("a call that wasn't awaited before `close` fails with an error that names its lock", async () => {
   const { locks, pass } = await setUp();
   const running = trackSettlement(locks.withLock('orders/42', () => {}));
   await locks.close();
@@ -98,7 +98,7 @@ it('many calls can share one signal without a warning about leaks', async () => 
   expect(warn).not.toHaveBeenCalled();
 });
 
-it('`run` passes its signal on to the work, and ends with it even if the backend is silent', async () => {
+it('`withLock` passes an abort on to its callback, and rejects even if the backend is unresponsive', async () => {
   const { locks, link, finish } = await setUp();
   const caller = new AbortController();
   const running = locks.withLock(
@@ -113,7 +113,7 @@ it('`run` passes its signal on to the work, and ends with it even if the backend
   await expect(finish(running, 75)).rejects.toThrow('enough');
 });
 
-it('a proclamation ends with its limit, and when the client closes', async () => {
+it('`proclaim` fails when it times out or the client closes', async () => {
   const { locks, link, finish } = await setUp();
   const leader = await locks.election('e').campaign();
   link.inject(onMethod('apply', dropRequest()));

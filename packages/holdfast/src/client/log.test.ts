@@ -1,9 +1,11 @@
+/** Tests what a client logs, with and without a logger. */
+
 import { expect, test, vi } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { retryLogger, toLogFunction } from './log.ts';
 
-test('retries log the first failure and the first regressed epoch', () => {
+test('a retry loop only logs its first failure and its first `epoch-regressed` error', () => {
   const lines: string[] = [];
   const logRetry = retryLogger(
     new ManualClock(),
@@ -20,7 +22,7 @@ test('retries log the first failure and the first regressed epoch', () => {
   ]);
 });
 
-test('clients without a log warn once in all of a long wait, and not of candidates', () => {
+test('without a logger, the process gets one warning about long waits, and none for election candidates', () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
   toLogFunction(undefined)('info', 'a candidate', { waitedMs: 2_000, isStandby: true });
   for (const message of ['first', 'second'])
@@ -28,13 +30,13 @@ test('clients without a log warn once in all of a long wait, and not of candidat
   expect(warn.mock.calls).toEqual([[expect.stringMatching(/^first/), 'HoldfastWarning']]);
 });
 
-test('a logger with a method for each level gets the fields first', () => {
+test('a logger with a method for each level gets the fields as its first argument', () => {
   const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
   toLogFunction(logger)('warn', 'lost', { reason: 'revoked' });
   expect(logger.warn).toHaveBeenCalledWith({ reason: 'revoked' }, 'lost');
 });
 
-test('clients without a log warn about each error of a schedule or a leader, which no call returns', () => {
+test('without a logger, errors from schedules and leaders become process warnings', () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
   const log = toLogFunction(undefined);
   log('error', 'tick', { schedule: 's' });

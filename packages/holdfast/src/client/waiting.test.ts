@@ -6,19 +6,22 @@ import { trackSettlement } from '../../../../test/suites/primitives/world.ts';
 import { sleep } from '../base/clock.ts';
 import { SUMMARY_EVERY_MS } from './report/summaries.ts';
 
-it.each(LOCKS)('`onWait` of %s hears of the holder, and when the queue moves', async (_, take) => {
-  const { locks, other, pass } = await setUp();
-  const held = await take(other);
-  const onWait = vi.fn();
-  for (const options of [{}, { onWait }]) trackSettlement(take(locks, options));
-  await pass(3_000);
-  await held.release();
-  await pass(3_000);
-  expect(onWait.mock.calls).toMatchObject([
-    [{ ahead: 2, holder: { holder: 'other', heldSinceMs: expect.any(Number) } }],
-    [{ ahead: 1, holder: { holder: 'locks' } }],
-  ]);
-});
+it.each(LOCKS)(
+  '`onWait` of %s is told who holds the lock, and is called again when the queue moves',
+  async (_, take) => {
+    const { locks, other, pass } = await setUp();
+    const held = await take(other);
+    const onWait = vi.fn();
+    for (const options of [{}, { onWait }]) trackSettlement(take(locks, options));
+    await pass(3_000);
+    await held.release();
+    await pass(3_000);
+    expect(onWait.mock.calls).toMatchObject([
+      [{ ahead: 2, holder: { holder: 'other', heldSinceMs: expect.any(Number) } }],
+      [{ ahead: 1, holder: { holder: 'locks' } }],
+    ]);
+  },
+);
 
 it.each(EXCLUSIVE)('a long wait for %s is logged once', async (_, take) => {
   const { locks, other, pass, logged } = await setUp();
@@ -28,7 +31,7 @@ it.each(EXCLUSIVE)('a long wait for %s is logged once', async (_, take) => {
   expect(logged).toEqual([expect.stringMatching(/^Waiting for "a".*, held by other since/)]);
 });
 
-it('calls that wait for one lock share the reads for their reports', async () => {
+it('calls that wait for the same lock share the reads that report who holds it', async () => {
   const { locks, link, pass } = await setUp();
   await locks.acquire('a');
   const reads = vi.spyOn(link, 'queues');
@@ -51,7 +54,7 @@ it("a wait continues when `onWait` rejects, and doesn't leak a timer", async () 
   expect(clock.pending).toBe(timers);
 });
 
-it('a wait that times out names the holder, even if the backend is far away', async () => {
+it('a wait that times out names the holder, even if the backend has high latency', async () => {
   const { locks, other, link, clock, pass } = await setUp();
   await other.acquire('a');
   const read = link.queues.bind(link);
@@ -67,7 +70,7 @@ it('a wait that times out names the holder, even if the backend is far away', as
   });
 });
 
-it('the calls that wait for one name are logged once, and read only the holder', async () => {
+it('many calls that wait for the same lock are logged once, and only read its holder', async () => {
   const { locks, other, link, pass, logged } = await setUp();
   await other.acquire('a');
   const reads = vi.spyOn(link, 'queues');

@@ -30,7 +30,7 @@ async function loseAnswerAndSession<T>(
 const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
 
 describe('if the response is lost along with the session,', () => {
-  it('an addition is unknown, and counts once', async () => {
+  it('a counter increment has an unknown outcome, and is applied once', async () => {
     const { error, other } = await loseAnswerAndSession((locks) => locks.counter('c').add(1));
     expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
   });
@@ -54,14 +54,14 @@ describe('if the response is lost along with the session,', () => {
     });
   });
 
-  it('a unique claim belongs to its claimant', async () => {
+  it('a unique claim still succeeds for its claimant', async () => {
     const { value, other } = await loseAnswerAndSession((locks) =>
       locks.unique('name').claim('ann'),
     );
     expect(value).toEqual({ ...(await other.unique('name').owner()), by: 'ann' });
   });
 
-  it('a transaction that only reads goes on', async () => {
+  it('a read-only transaction still succeeds', async () => {
     const seen = await loseAnswerAndSession((locks) => locks.transact((one) => one.get('x')));
     expect(seen).toMatchObject({ settled: true, error: undefined });
   });
@@ -76,7 +76,7 @@ it("a write that definitely wasn't applied is retried after an outage of any len
   expect(await finish(writing)).toBeGreaterThan(0);
 });
 
-it('an applied write is not reported as rejected when its retry is refused, or when it is aborted', async () => {
+it("an applied write isn't reported as rejected, even if its retry fails or it's aborted", async () => {
   const { locks, link, pass, finish } = await setUp();
   const verdicts = [dropResponse(), failWith('unauthenticated', 'rejected'), delayResponse(50)];
   link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
@@ -94,22 +94,25 @@ it('an applied write is not reported as rejected when its retry is refused, or w
 it.each([
   ['goes on', 0],
   ['is lost', 0.7 * TTL_MS],
-])('a write that timed out cannot follow a later one, if the session %s', async (_, outageMs) => {
-  // With this drift, the client gives up its session long before the backend does.
-  const { locks, backend, link, pass, finish } = await setUp({ drift: 0.4 });
-  const apply = vi.spyOn(link, 'apply');
-  const outage = link.inject(() => dropRequest());
-  await expect(finish(locks.barrier('gate').hold({ waitTimeout: 100 }))).rejects.toMatchObject({
-    outcome: 'unknown',
-  });
-  await pass(outageMs);
-  outage.uninstall();
-  await finish(locks.barrier('gate').release());
-  await backend.apply(apply.mock.calls[0]![0]).catch(() => {});
-  await locks.barrier('gate').wait({ waitTimeout: 0 });
-});
+])(
+  "a write that timed out can't overwrite a later write if the session %s",
+  async (_, outageMs) => {
+    // With this drift, the client gives up its session long before the backend does.
+    const { locks, backend, link, pass, finish } = await setUp({ drift: 0.4 });
+    const apply = vi.spyOn(link, 'apply');
+    const outage = link.inject(() => dropRequest());
+    await expect(finish(locks.barrier('gate').hold({ waitTimeout: 100 }))).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
+    await pass(outageMs);
+    outage.uninstall();
+    await finish(locks.barrier('gate').release());
+    await backend.apply(apply.mock.calls[0]![0]).catch(() => {});
+    await locks.barrier('gate').wait({ waitTimeout: 0 });
+  },
+);
 
-it('a unique name whose first attempt is refused reports that nothing has changed', async () => {
+it("a unique claim that's rejected on its first attempt reports that nothing changed", async () => {
   const { locks, tables } = await setUp();
   tables.isFull = true;
   await expect(locks.unique('ada').claim('1')).rejects.toMatchObject({

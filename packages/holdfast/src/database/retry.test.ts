@@ -1,3 +1,5 @@
+/** Tests the rules that decide whether a failed transaction is retried. */
+
 import { describe, expect, test } from 'vitest';
 import { type ErrorCode, HoldfastError, type Outcome } from '../model/errors.ts';
 import {
@@ -72,7 +74,7 @@ describe('any transaction', () => {
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['fail']);
   });
 
-  test("gives up its leases if its transaction doesn't open, and otherwise keeps its place", () => {
+  test('releases its leases and starts over if it stalls, or simply retries if it has none', () => {
     const stalled = { failure: { kind: 'stalled' } } as const;
     expect(actionsOf(decide(PLAIN, stalled))).toEqual(['start-over']);
     expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, stalled))).toEqual(['retry']);
@@ -84,20 +86,20 @@ describe('any transaction', () => {
     expect(actionsOf(decide({ ...PLAIN, hasTimeout: true }, ...stalls))).not.toContain('fail');
   });
 
-  test('takes its leases again twice when their tokens are too old', () => {
+  test('reacquires its leases up to twice when their tokens are too old', () => {
     const old = failWith('token-too-old');
     expect(actionsOf(decide(PLAIN, old, old, old))).toEqual(['start-over', 'start-over', 'fail']);
     expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, old))).toEqual(['fail']);
   });
 
-  test("isn't retried after a lost commit, unless it has a row", () => {
+  test("isn't retried after a lost commit, unless a row records whether it committed", () => {
     const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
     expect(actionsOf(decide(PLAIN, lost))).toEqual(['fail']);
     expect(actionsOf(decide(WITH_ROW, lost))).toEqual(['start-over']);
   });
 });
 
-describe('a transaction with a row', () => {
+describe('a transaction whose commit is recorded in a row', () => {
   const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
 
   test('reports an unknown outcome if it runs out of time after a lost commit', () => {
@@ -108,7 +110,7 @@ describe('a transaction with a row', () => {
     });
   });
 
-  test('knows that a lost commit rolled back once the row matches again', () => {
+  test('knows that a lost commit rolled back once a retry finds the row unchanged', () => {
     expect(decide(WITH_ROW, lost, { stage: 'fenced', nowMs: 60_000 })[1]).toMatchObject({
       action: 'fail',
       error: { outcome: 'rejected' },
@@ -116,7 +118,7 @@ describe('a transaction with a row', () => {
     });
   });
 
-  test("only checks the row once the callback can't run again", () => {
+  test("falls back to just checking the row when the callback isn't allowed to run again", () => {
     const finalErrors = (decisions: Decision[]) =>
       decisions.map((one) => one.action !== 'fail' && one.state.finalError !== undefined);
     expect(finalErrors(decide({ ...WITH_ROW, mayRerunCallback: false }, lost))).toEqual([true]);
@@ -124,7 +126,7 @@ describe('a transaction with a row', () => {
     expect(fiveLosses).toEqual([false, false, false, false, true]);
   });
 
-  test("takes a lost lock again, but can't replace a grant that it was given", () => {
+  test("reacquires a lost lock, but can't replace a grant that the caller passed in", () => {
     const attempt = { ...failWith('lock-lost'), stage: 'callback' } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['start-over']);
     expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0, hasGivenGrant: true }, attempt))).toEqual(

@@ -49,17 +49,17 @@ test('only a PostgreSQL guard with the option has a follow method', () => {
   expectTypeOf(use).returns.resolves.toEqualTypeOf<pg.PoolClient>();
 });
 
-test('work on SQLite may return anything but a promise', () => {
+test('a callback on SQLite can return anything except a promise', () => {
   const use = (holdfast: SqliteHoldfast<Database.Database>) => {
-    // @ts-expect-error: the work is asynchronous
+    // @ts-expect-error: the callback is asynchronous
     void holdfast.withLock('a', async () => {});
-    // @ts-expect-error: the work may return a promise
+    // @ts-expect-error: the callback may return a promise
     void holdfast.withFence('grant', (tx) => tx.open || Promise.resolve());
-    // @ts-expect-error: the work is asynchronous
+    // @ts-expect-error: the callback is asynchronous
     void holdfast.withIdempotencyKey('a', async () => 1);
-    // @ts-expect-error: the work is asynchronous
+    // @ts-expect-error: the callback is asynchronous
     holdfast.schedule('a', '* * * * *', async () => {});
-    // @ts-expect-error: a call cannot join
+    // @ts-expect-error: on SQLite, a call can't join a transaction
     void holdfast.withLock('a', (tx) => void holdfast.withLock('b', () => {}, { tx }));
     void holdfast.withLock('a', (tx) => tx.prepare('select 1').get());
     return holdfast.withLock('a', (tx) => (tx.open ? tx.name : undefined));
@@ -67,7 +67,7 @@ test('work on SQLite may return anything but a promise', () => {
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });
 
-test('a job infers its payload and result, and a result has only what JSON keeps', () => {
+test('a job infers its payload and result types, and the result only has what survives JSON', () => {
   const use = (
     holdfast: Holdfast<ClientSession>,
     rows: { at: Date; save(): void }[] & { count: number },

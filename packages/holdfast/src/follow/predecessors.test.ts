@@ -1,3 +1,5 @@
+/** Tests how `follow` tracks the callbacks of earlier holders that are still running. */
+
 import { expect, test } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
 import { realClock } from '../base/node/system.ts';
@@ -8,7 +10,7 @@ const grantsOf = (name: number, token: number) => [
   { resource: String(name), lockName: String(name), token } as LockGrant,
 ];
 
-test('hung work is remembered only for the latest names', async () => {
+test('only tracks hung callbacks for the 10,000 most recent locks', async () => {
   const predecessors = new Predecessors(realClock, () => {});
   for (let name = 0; name <= 10_000; name++)
     predecessors.track(grantsOf(name, 1), new Promise(() => {}));

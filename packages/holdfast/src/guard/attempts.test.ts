@@ -1,9 +1,11 @@
+/** Tests the jitter in a guard's retry loop. */
+
 import { expect, it } from 'vitest';
 import { inBackground, ManualClock } from '../base/clock.ts';
 import { seededRandom } from '../base/random.ts';
 import { attempts } from './attempts.ts';
 
-/** The time of the eighth attempt, on a clock whose pauses end immediately. */
+/** Returns the time of the eighth attempt, using a clock that skips over each backoff. */
 async function eighthAttemptMs(seed: number): Promise<number> {
   const clock = new ManualClock();
   const startMs = clock.now();
@@ -19,7 +21,7 @@ async function eighthAttemptMs(seed: number): Promise<number> {
   return clock.now() - startMs;
 }
 
-it('callers that compete do not repeat their attempts at nearly the same time', async () => {
+it("competing callers don't all retry at nearly the same time", async () => {
   const times = await Promise.all(Array.from({ length: 20 }, (_, seed) => eighthAttemptMs(seed)));
   expect(Math.max(...times) - Math.min(...times)).toBeGreaterThan(300);
 });

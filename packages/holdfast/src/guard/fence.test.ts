@@ -1,3 +1,5 @@
+/** Tests the fencing rule that every guard follows. */
+
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { RULE_CASES } from '#support/rule-cases.ts';
@@ -28,8 +30,8 @@ function replay(list: readonly { readonly token: number; readonly rule: TokenRul
   return { mark, admitted, marks };
 }
 
-describe('the rule of every guard', () => {
-  it('never lets the mark fall', async () => {
+describe('the fencing rule', () => {
+  it('never lowers the high-water mark', async () => {
     await fc.assert(
       fc.property(attempts, (list) => {
         const { marks } = replay(list);
@@ -38,7 +40,7 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('never admits a token after a greater one', async () => {
+  it('never accepts a token after a higher one', async () => {
     await fc.assert(
       fc.property(attempts, (list) => {
         const { admitted } = replay(list);
@@ -49,7 +51,7 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('ends at the highest token, in whatever order the tokens come', async () => {
+  it('ends up at the highest token, regardless of the order that tokens arrive in', async () => {
     await fc.assert(
       fc.property(
         attempts,
@@ -68,7 +70,7 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('keeps the highest token as the mark, whatever the order of late messages', async () => {
+  it('keeps the highest token as the high-water mark, no matter how messages are delayed', async () => {
     await fc.assert(
       fc.property(fc.array(token), (tokens) => {
         let greatest = 0;
@@ -84,7 +86,7 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('admits a single-use token at most once', async () => {
+  it('accepts a single-use token at most once', async () => {
     await fc.assert(
       fc.property(fc.array(token), (tokens) => {
         const { admitted } = replay(
@@ -95,7 +97,7 @@ describe('the rule of every guard', () => {
     );
   });
 
-  it('changes nothing when it refuses', async () => {
+  it('changes nothing when it rejects a token', async () => {
     await fc.assert(
       fc.property(token, token, rule, (mark, presented, by) => {
         const verdict = admit(mark, presented, by);
@@ -115,7 +117,7 @@ describe('the rule of every guard', () => {
     expect(results).toEqual(steps.map(({ expected }) => expected));
   });
 
-  it('names the refused token and the mark', () => {
+  it('reports the rejected token and the high-water mark', () => {
     expect(rejectionText(33, 34)).toBe(
       'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
     );
@@ -123,10 +125,10 @@ describe('the rule of every guard', () => {
   });
 });
 
-describe('the rule with readers', () => {
+describe('the fencing rule with readers', () => {
   const shared = fc.array(fc.record({ token, reads: fc.boolean(), rule }), { maxLength: 40 });
 
-  it('admits a reader if and only if no newer writer has acted', async () => {
+  it('accepts a reader if and only if no newer writer has been accepted', async () => {
     await fc.assert(
       fc.property(shared, (list) => {
         let mark: Mark = { token: NO_MARK };

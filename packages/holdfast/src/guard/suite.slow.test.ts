@@ -73,7 +73,10 @@ beforeAll(async () => {
   return () => mysql2.close().finally(server.stop);
 });
 
-/** The files that open a guard, its cases, and whether this machine has its server. */
+/**
+ * Each entry has the files that open a guard, the guard's test cases, and whether this machine has
+ * the server that it needs.
+ */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
   ['guard/cache/agent.ts', guardSuite(cacheSubject)],
   ['database/adapter/holdfast.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
@@ -139,9 +142,9 @@ describe('the list of suites', () => {
     );
   }
 
-  test('has every guard', () => expect(findUncovered(covered)).toEqual([]));
+  test('covers every guard', () => expect(findUncovered(covered)).toEqual([]));
 
-  test('control: each guard is missed if it is left out', () => {
+  test("control: the check notices any guard that's left out", () => {
     for (const file of covered)
       expect(findUncovered(covered.filter((other) => other !== file)), file).not.toEqual([]);
   });
@@ -233,13 +236,13 @@ describe('control: a planted fault fails the suite', () => {
     );
   });
 
-  test('a resource that checks its mark only before the work', async () => {
+  test('a resource that only checks its high-water mark before the callback', async () => {
     const cases = guardSuite(resourceSubject('unchecked writes'));
     await expect(runCase(cases, /older holder pauses/)).rejects.toThrow('was lost');
   });
 });
 
-test('a missing feature needs a known name and a reason', () => {
+test('a subject can only skip a known feature, and has to give a reason', () => {
   for (const lacks of [{ rollback: '' }, { fencing: 'too hard' }]) {
     expect(() => guardSuite({ ...fileSubject, lacks: lacks as never })).toThrow(
       'expected a reason',

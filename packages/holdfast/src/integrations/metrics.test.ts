@@ -1,3 +1,5 @@
+/** Tests the metrics and observer events that clients and guards report. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -43,7 +45,7 @@ async function value(series: string): Promise<number> {
   return Number(line.slice(series.length + 1));
 }
 
-test('a client counts acquires, waiters and holds, without the names of locks', async () => {
+test('a client counts acquires, waiters, and holds, without using lock names as labels', async () => {
   const grant = await locks.acquire('like-no-other');
   expect(await locks.tryAcquire('like-no-other')).toBeUndefined();
   const waiting = locks.acquire('like-no-other');
@@ -91,7 +93,7 @@ test('interrupted runs and takeovers are counted', async () => {
   expect(await counts()).toEqual([1, 1]);
 });
 
-test('a guard counts what it admits and refuses', async () => {
+test('a guard counts accepted and rejected tokens', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'));
   const guard = await guardFiles(path, { lock: 'r', ...metrics.guard });
   await guard.withFence(held(34), (dir) => dir.write('a', 'new'));

@@ -1,3 +1,5 @@
+/** Tests the OpenTelemetry spans that clients and guards create. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -53,7 +55,7 @@ const idOf = (span: ReadableSpan): string => span.spanContext().spanId;
 const traceOf = (span: ReadableSpan): string => span.spanContext().traceId;
 
 describe('a lock', () => {
-  test('that is run is an acquire and a hold, and the work is part of the hold', async () => {
+  test('creates an acquire span and a hold span, and the callback runs inside the hold span', async () => {
     const locks = await clientOn(backend);
     const token = await locks.withLock('orders/42', async (grant) => {
       await pause(5);
@@ -81,7 +83,7 @@ describe('a lock', () => {
     expect(traceOf(work)).toBe(traceOf(hold));
   });
 
-  test('is part of what its caller does', async () => {
+  test("creates its spans as children of the caller's span", async () => {
     const locks = await clientOn(backend);
     const outer = tracer.start('outer');
     await tracer.within(outer, () => locks.withLock('a', () => undefined));
@@ -109,7 +111,7 @@ describe('a lock', () => {
     await holder.close();
   });
 
-  test('tells renewals as events, and a loss as an error', async () => {
+  test('records renewals as span events, and a lost lock as an error', async () => {
     const clock = new ManualClock();
     const locks = await clientOn(backend, { clock });
     const grant = await locks.acquire('a');
@@ -130,7 +132,7 @@ describe('a lock', () => {
   });
 
   test.each(['onStart', 'onEnd'] as const)(
-    'is acquired and released although %s of a span processor throws',
+    'is acquired and released even though %s of a span processor throws',
     async (hook) => {
       const broken = vi.spyOn(SimpleSpanProcessor.prototype, hook).mockImplementation(() => {
         throw new Error('a broken span processor');
@@ -143,7 +145,7 @@ describe('a lock', () => {
     },
   );
 
-  test('is not spoken of by a client without a tracer', async () => {
+  test('creates no spans if the client has no tracer', async () => {
     const locks = await connect(backend);
     await locks.withLock('a', () => undefined);
     await locks.close();
@@ -151,7 +153,7 @@ describe('a lock', () => {
   });
 });
 
-test('every primitive that grants something makes both spans', async () => {
+test('every lock-like primitive creates an acquire span and a hold span', async () => {
   const locks = await clientOn(backend);
   await locks.readWriteLock('rw').withReadLock(() => undefined);
   await locks.readWriteLock('rw').withWriteLock(() => undefined);
@@ -174,7 +176,7 @@ test('returns headers that carry the active span, and none outside of a span', (
   expect(tracer.fields()).toEqual([]);
 });
 
-test('a guard makes a span of each check, with the mark that refused', async () => {
+test('a guard creates a span for each token check, with the high-water mark if it rejects the token', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-spans-'));
   const guard = await guardFiles(path, { lock: 'r', tracer });
   try {
@@ -203,7 +205,7 @@ test('a guard makes a span of each check, with the mark that refused', async () 
   }
 });
 
-test('a guard that finds the lock in the grant makes a span for each lock', async () => {
+test('a guard creates one span for each lock in a grant', async () => {
   const verifier = new GrantVerifier('postgres', { tracer });
   const [first, second] = await verifier.verify({ lock: ['b', 'a'], token: 5 });
   verifier.reportAccepted(first!);

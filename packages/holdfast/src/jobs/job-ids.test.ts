@@ -1,7 +1,9 @@
+/** Tests generated job IDs. */
+
 import { expect, test } from 'vitest';
 import { generateJobId } from './job-ids.ts';
 
-test('generated IDs sort in the order they were made, in a burst and when the clock goes back', () => {
+test('generated IDs sort in creation order, even in a burst or when the clock goes back', () => {
   const nowMs = Date.UTC(2030, 0);
   const times = [...Array<number>(10_000).fill(nowMs), nowMs - 60_000, nowMs + 60_000.5];
   const ids = times.map((ms) => generateJobId(ms));

@@ -1,3 +1,5 @@
+/** Tests which errors a background loop logs. */
+
 import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { ManualClock } from '../base/clock.ts';

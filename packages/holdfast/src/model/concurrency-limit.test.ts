@@ -1,8 +1,10 @@
+/** Tests the limit on how many tasks run at once. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { ConcurrencyLimit } from './concurrency-limit.ts';
 
-test('gives a free place to the task that has waited longest', async () => {
+test('gives a free slot to the task that has waited longest', async () => {
   const limit = new ConcurrencyLimit(1);
   const begun: string[] = [];
   expect(limit.enter()).toBeUndefined();

@@ -1,8 +1,10 @@
+/** Tests parsing durations. */
+
 import { describe, expect, test } from 'vitest';
 import { parseDuration } from './duration.ts';
 
 describe('durations', () => {
-  test('numbers and text with a unit are parsed, everything else is refused', () => {
+  test('can be numbers or strings with a unit, and anything else is rejected', () => {
     expect(parseDuration('250ms', 'ttl')).toBe(250);
     expect(parseDuration('1.5s', 'ttl')).toBe(1_500);
     expect(parseDuration('2m', 'ttl')).toBe(120_000);

@@ -1,13 +1,15 @@
+/** Tests creating, recognizing, and converting a HoldfastError. */
+
 import { describe, expect, test } from 'vitest';
 import { abortError, HoldfastError } from './errors.ts';
 
-describe('an error', () => {
-  test('says rejected unless the outcome is unknown', () => {
+describe('a HoldfastError', () => {
+  test('has the outcome `rejected` by default', () => {
     expect(new HoldfastError('stale-token', 'x').outcome).toBe('rejected');
     expect(new HoldfastError('unavailable', 'x', { outcome: 'unknown' }).outcome).toBe('unknown');
   });
 
-  test('keeps its details and its cause apart', () => {
+  test('keeps its cause separate from its details', () => {
     const cause = new Error('below');
     const error = new HoldfastError('stale-token', 'x', { token: 33, mark: 34, cause });
     expect(error.details).toEqual({ token: 33, mark: 34 });
@@ -15,7 +17,7 @@ describe('an error', () => {
     expect('cause' in new HoldfastError('stale-token', 'x')).toBe(false);
   });
 
-  test('is known across two copies of the package, and by its code', () => {
+  test('is recognized across copies of the package, and can be matched by code', () => {
     const foreign = Object.assign(new Error('x'), { name: 'HoldfastError', code: 'stale-token' });
     expect(HoldfastError.is(foreign)).toBe(true);
     expect(HoldfastError.is(foreign, 'stale-token')).toBe(true);
@@ -27,11 +29,11 @@ describe('an error', () => {
     [{ name: 'HoldfastError', code: 'stale-token' }],
     [undefined],
     ['x'],
-  ])('is not seen in %s', (other) => {
+  ])("isn't recognized in %s", (other) => {
     expect(HoldfastError.is(other)).toBe(false);
   });
 
-  test('is made of anything thrown, with the outcome unknown', () => {
+  test('can be created from any thrown value, with an unknown outcome', () => {
     const own = new HoldfastError('closed', 'x');
     expect(HoldfastError.from(own)).toBe(own);
     const abort = new DOMException('x', 'AbortError');
@@ -39,7 +41,7 @@ describe('an error', () => {
     expect(HoldfastError.from('text')).toMatchObject({ code: 'internal', message: 'text' });
   });
 
-  test('with a token can be serialized', () => {
+  test('can be serialized when it includes a token', () => {
     const error = new HoldfastError('stale-token', 'x', { token: 33, mark: 34 });
     expect(JSON.parse(JSON.stringify(error))).toMatchObject({
       token: 33,
@@ -47,7 +49,7 @@ describe('an error', () => {
     });
   });
 
-  test('of an abort is the reason if it is one of ours, a deadline, or a cancellation', () => {
+  test("for an abort is the signal's own HoldfastError, `deadline-exceeded`, or `cancelled`", () => {
     const own = new HoldfastError('session-lost', 'x');
     expect(abortError(AbortSignal.abort(own), 'rejected')).toBe(own);
     expect(abortError(AbortSignal.abort(own), 'unknown')).toMatchObject({

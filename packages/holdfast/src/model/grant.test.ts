@@ -1,7 +1,9 @@
+/** Tests validating a grant's backend ID. */
+
 import { expect, test } from 'vitest';
 import { validateGrant } from './grant.ts';
 
-test('an empty backend ID counts as none', () => {
+test('an empty backend ID is treated as missing', () => {
   expect(validateGrant({ lock: 'a', token: 5, backendId: '' }).backendId).toBeUndefined();
 });
 

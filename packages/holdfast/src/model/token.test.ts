@@ -1,9 +1,11 @@
+/** Tests parsing fencing tokens. */
+
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parseToken, TOKEN_MAX } from './token.ts';
 
 describe('a token', () => {
-  test('is read from a number, from its digits, and from the bigint of a database driver', async () => {
+  test('can be parsed from a number, a string of digits, or a bigint', async () => {
     await fc.assert(
       fc.property(fc.integer({ min: 1, max: TOKEN_MAX }), (token) => {
         for (const form of [token, String(token), BigInt(token)])
@@ -41,7 +43,7 @@ describe('a token', () => {
     undefined,
     {},
     ['1'],
-  ])('is not read from %s', (input) => {
+  ])("can't be parsed from %s", (input) => {
     expect(() => parseToken(input)).toThrow(expect.objectContaining({ code: 'invalid-token' }));
   });
 });

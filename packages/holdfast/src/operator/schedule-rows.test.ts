@@ -1,3 +1,5 @@
+/** Tests how schedules are displayed to operators. */
+
 import { expect, it } from 'vitest';
 import { fromDatabaseSchedule } from './schedule-rows.ts';
 

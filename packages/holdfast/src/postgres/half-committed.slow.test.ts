@@ -29,7 +29,8 @@ describe.skipIf(!hasPostgres || !canTrace)(
     async function beginInstaller(statements: string) {
       const client = await connectPg(servers.direct.url);
       const { pid } = (await client.query('select pg_backend_pid() as pid')).rows[0];
-      // After a change to a system table, a commit deletes a file just before it clears the caches. strace delays that.
+      // After a system table changes, the commit deletes a file just before it invalidates the
+      // caches. We use strace to delay that deletion.
       await client.query(`begin; ${statements}; grant select on pg_am to public`);
       const delay = [
         '-e',
@@ -67,7 +68,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
         () => (outcome = 'open'),
         (error: unknown) => (outcome = error),
       );
-      // The first attempt leaves in the cache of its connection that there is no such schema.
+      // The first attempt makes its connection cache the fact that the schema doesn't exist.
       await eventually(() => countAttempts() > 1, 'a repeated attempt');
       const finish = await installer.commitHalf();
       const before = countAttempts();
@@ -99,7 +100,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
       });
       await sql(stepsSql(first));
       const late = await connectPg(servers.direct.url);
-      // This puts the old version into the cache of the connection.
+      // This query makes the connection cache the old schema version.
       await late.query('select toy.holdfast_version()');
       const finish = await (await beginInstaller(upgrade)).commitHalf();
       const meanwhile = await late.query(upgrade).then(

@@ -50,7 +50,7 @@ const withStep = (schema: Schema, step: string): Schema => ({
 const printSql = (...args: string[]): string =>
   String(execFileSync(process.execPath, [MAIN, 'sql', ...args]));
 
-/** `holdfast sql` in the release that `useLaterRelease` emulates. */
+/** Returns the output of `holdfast sql` in the future release that `useLaterRelease` emulates. */
 function printLaterSql(...args: string[]): string {
   const flags = [...SOURCE_FLAGS, '--import', './test/support/later-release.ts'];
   const main = 'packages/holdfast/src/cli/main.ts';
@@ -154,7 +154,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await ageOf(backend), await ageOf(guard)]).toEqual(['same', 'same']);
   });
 
-  test('concurrent runs apply each step once, also from an old snapshot', async () => {
+  test('concurrent upgrades apply each step once, even from an old snapshot', async () => {
     const { pool, value, begin } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const next = withStep(TOY, 'insert into toy.a values (1); select pg_sleep(0.1);');
@@ -172,7 +172,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await ageOf(TOY), await value(`select to_regclass('toy.c')`)]).toEqual(['same', null]);
   });
 
-  test('a step that waits for a table lets other statements pass, and gives way in a deadlock', async () => {
+  test("a step that's waiting for a table doesn't block other statements, and backs off in a deadlock", async () => {
     const { pool, ageOf, begin, waitForLockWait } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const next = withStep(TOY, 'alter table toy.a add y int; alter table toy.b add y int;');
@@ -214,7 +214,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     },
   );
 
-  test('a role that may not upgrade is told what to run, and the owner stays the owner', async () => {
+  test("a role that can't upgrade is told what to run, and upgrading doesn't change the schema's owner", async () => {
     const { name, pool, urlOf, poolOf, value } = await createDatabase();
     await sql(`create role keeper; create role app login; alter database ${name} owner to keeper`);
     for (const schema of [BACKEND, GUARD])
@@ -226,7 +226,8 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await expect(open(urlOf('app'))).rejects.toMatchObject(advice);
     await expect(createHoldfast(poolOf('app'))).rejects.toMatchObject(advice);
 
-    // A superuser's process upgrades the backend. The role keeps all that it needs, without being named.
+    // When a superuser's process upgrades the backend, the application's role gets the privileges
+    // that it needs without being named.
     await pool.query('revoke execute on all routines in schema holdfast from app, public');
     await startClient(urlOf('postgres'));
     await openSession((await startClient(urlOf('app'))).backend);
@@ -248,7 +249,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await ageOf(backendSchema('locks'))).toBe('same');
   });
 
-  test('a newer schema is used as it is, with the rights that the newer version has set', async () => {
+  test('a newer schema is used unchanged, with the privileges that the newer version set', async () => {
     const { url, pool, value, ageOf } = await createDatabase();
     await useLock(url, pool);
     const schemas = [BACKEND, GUARD, MIGRATION];
@@ -341,7 +342,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await expectNoName();
     await restore.query('commit');
     await expectNoName();
-    // A parallel restore finishes each table by itself.
+    // A parallel restore loads each table independently.
     await pool.query(
       'delete from holdfast.stripe; alter table holdfast.meta drop constraint meta_pkey',
     );

@@ -1,3 +1,5 @@
+/** Tests parsing the path or URL of a store's directory. */
+
 import { resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { pathOf } from './directory-url.ts';
@@ -8,7 +10,7 @@ test.each([
   ['./localhost', resolve('localhost')],
   ['file:/var/locks', '/var/locks'],
   ['FILE:///var/my%20locks', '/var/my locks'],
-])('%s names a directory', (url, path) => {
+])('treats %s as a directory', (url, path) => {
   expect(pathOf(url)).toBe(path);
 });
 
@@ -38,7 +40,7 @@ test.each([
 });
 
 test.each(['"postgres://app:secret@db/shop"', ' etcd://a:2379', "'./locks'", 'URL=etcd://a'])(
-  '%s is rejected for the characters before its scheme',
+  'rejects %s because of the characters before its scheme',
   (url) =>
     expect(() => pathOf(url)).toThrow(
       /^The backend URL has .* before its scheme\. Remove the extra characters\.$/,

@@ -60,7 +60,7 @@ test("writes don't wait for a checkpoint, even if the table outgrows its reserve
   expect(write).toHaveBeenCalledOnce();
 });
 
-test('a checkpoint is behind when the journal has grown by more than its share', async () => {
+test('a checkpoint counts as behind when the journal has grown faster than the checkpoint has progressed', async () => {
   const writer = await open(directory, { checkpointEveryBytes: MIB });
   const write = stallCheckpoint();
   while (write.mock.calls.length === 0) await writer.write('large', LARGE);
@@ -115,7 +115,7 @@ test('overwriting a full store during slow checkpoints takes little more memory 
   expect(most).toBeLessThan((1 + 5 / 16) * quotaBytes + 4 * MIB);
 });
 
-test('a backup that nobody reads fails before the changes since it started fill the memory', async () => {
+test('a backup that nobody reads fails before the records that it pins exhaust the memory', async () => {
   const writer = await open(directory, { quotaBytes: 4 * MIB });
   await fill(writer, 2, 100_000);
   const { owner } = writer;
@@ -127,14 +127,14 @@ test('a backup that nobody reads fails before the changes since it started fill 
   await expect(backup.next()).rejects.toMatchObject({ code: 'resource-exhausted' });
 });
 
-test('a table that has shrunk gives its disk space back', async () => {
+test('a table that has shrunk frees its disk space', async () => {
   const checkpoints = new Checkpoints(directory, owning(1), async () => true);
   const write = async (entries: number, sequence: number): Promise<number> => {
     const table = new OrderedTable();
     for (let i = 0; i < entries; i++) table.put(utf8(`key-${i}`), new Uint8Array(2 ** 20));
     const start = startWithoutJournal(1, { term: 1, sequence, sum: 0 });
     await checkpoints.write(table, start);
-    // Waits until the spare file has its size.
+    // This waits until the spare file has been resized.
     await checkpoints.reserve(0);
     return readdirSync(directory).reduce(
       (sum, name) => sum + statSync(join(directory, name)).size,
@@ -164,7 +164,7 @@ test('reserving disk space during a checkpoint does not corrupt it', async () =>
   expect(loaded.recordBytes).toBe(table.recordBytes);
 });
 
-test('a checkpoint that is behind only yields to the event loop during its syncs', async () => {
+test('a checkpoint that is behind only yields to the event loop while it syncs', async () => {
   const table = new OrderedTable();
   for (let i = 0; i < 40; i++) table.put(utf8(`key-${i}`), new Uint8Array(200_000).fill(i));
   const checkpoints = new Checkpoints(directory, owning(1), async () => true);

@@ -25,7 +25,7 @@ const SEGMENT_BYTES = 16_384;
 const SALT = 4_711;
 
 interface Batch {
-  /** The index of its file, and its position there. */
+  /** The index of the batch's file. `begin` and `end` are its position in that file. */
   readonly file: number;
   readonly begin: number;
   readonly end: number;
@@ -77,7 +77,9 @@ export function meaningOf(parts: Iterable<Bytes>): string {
 
 // ─── permitted results ─────────────────────────────────────────────────────────────────────────────────
 
-/** Returns what a reader may return for the altered journal, unless it refuses. */
+/**
+ * Returns every result that a reader may return for the altered journal if it doesn't reject it.
+ */
 export function allowedMeanings({ files, batches }: Sound, altered: readonly Bytes[]): string[] {
   const isIntact = ({ file, begin, end }: Batch): boolean =>
     equalBytes(altered[file]!.subarray(begin, end), files[file]!.subarray(begin, end));
@@ -118,7 +120,7 @@ export function tear({ files, batches }: Sound, random: Random): Bytes[] {
   return altered;
 }
 
-/** Damages one of the files, as faulty disks and manual changes do. */
+/** Damages one of the files, as a faulty disk or a manual edit would. */
 export function damage({ files, batches }: Sound, random: Random): Bytes[] {
   const altered: Bytes[] = files.map((file) => file.slice());
   const { file, begin, end } = random.pick(batches);
@@ -138,7 +140,10 @@ export function damage({ files, batches }: Sound, random: Random): Bytes[] {
 
 export type Recovery = typeof recovery;
 
-/** Faults that the fuzzer must find: the file, the text, and its replacement. */
+/**
+ * Bugs that the fuzzer must find. Each entry has a file, a piece of its source, and the
+ * replacement.
+ */
 export const FAULTY_READERS: Readonly<Record<string, readonly [string, string, string]>> = {
   'skips the checksum of a batch': [
     'format.ts',
@@ -150,27 +155,27 @@ export const FAULTY_READERS: Readonly<Record<string, readonly [string, string, s
     '!== headSum(file, at)) return false;',
     '< 0) return false;',
   ],
-  'takes a changed batch for a torn one': [
+  'mistakes a corrupt batch for a torn one': [
     'format.ts',
     '> getUint32(file, at + BLANKS_AT);',
     '>= getUint32(file, at + BLANKS_AT);',
   ],
-  'looks for no later batch': [
+  "doesn't look for a later batch": [
     'format.ts',
     '=== salt && decodeBatch(file, next)',
     '=== salt && next < 0',
   ],
-  'refuses a batch that a crash tore': [
+  'rejects a batch that a crash tore': [
     'format.ts',
     '  if (!hasHead) return true;',
     '  if (!hasHead) return false;',
   ],
-  'takes the end of a file for the end of the journal': [
+  'mistakes the end of a file for the end of the journal': [
     'recovery.ts',
     'if (file.length < batch.segmentBytes) throw',
     'if (file.length < 0) throw',
   ],
-  'looks at no later segment': [
+  "doesn't look at later segments": [
     'recovery.ts',
     'if (!end && this.#has(next)',
     'if (end && this.#has(next)',
@@ -178,8 +183,8 @@ export const FAULTY_READERS: Readonly<Record<string, readonly [string, string, s
 };
 
 /**
- * Plants a fault in a copy of the reader. Throws if the text to change no longer exists, because a
- * fault without a change tests nothing.
+ * Plants a bug in a copy of the reader. Throws if the source to replace no longer exists, because
+ * an unchanged reader would test nothing.
  */
 export async function plantInReader(scratch: string, name: string): Promise<Recovery> {
   const [file, from, to] = FAULTY_READERS[name]!;

@@ -37,7 +37,7 @@ describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
   });
 });
 
-test('a journal whose batches have shifted into the padding of an earlier one is not mistaken for a torn one', async () => {
+test("a journal whose batches have shifted into an earlier batch's padding isn't mistaken for a torn write", async () => {
   const target = targets.find((one) => one.name === 'journal')!;
   expect((await fuzzRecords(target, 1_263_140_409, { inputs: 1 })).finding).toBeUndefined();
 });

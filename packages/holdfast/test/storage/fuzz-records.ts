@@ -30,7 +30,7 @@ import {
 } from './fuzz-journal.ts';
 import { mutate } from './mutate.ts';
 
-/** Altered files, and the permitted results. */
+/** A set of corrupted files, along with the results that a reader may return for them. */
 interface Sample {
   readonly altered: readonly Bytes[];
   readonly meanings: readonly string[];
@@ -42,7 +42,7 @@ export interface RecordsTarget {
   readonly intact: readonly Bytes[];
   readonly sample: (random: Random) => Sample;
   readonly read: (altered: readonly Bytes[]) => Promise<string>;
-  /** The control: a reader without checks. */
+  /** A reader that skips all checks, which serves as the control. */
   readonly careless: (altered: readonly Bytes[]) => Promise<string>;
 }
 
@@ -58,7 +58,7 @@ function sampleJournal(random: Random): Sample {
   return { altered, meanings: allowedMeanings(sound, altered), mayReject: true };
 }
 
-/** Makes a reader from `recover`, in which the control may plant a fault. */
+/** Builds a reader from the `recover` function, which may have a bug planted by a control. */
 export function journalReader(
   directory: string,
   { recover, startWithoutJournal }: Recovery,
@@ -76,7 +76,7 @@ export function journalReader(
   };
 }
 
-/** Returns every batch that is not blank. */
+/** Returns every non-blank batch, without validating it. */
 async function readJournalCarelessly(files: readonly Bytes[]): Promise<string> {
   const batches: Bytes[] = [];
   for (const file of files) {
@@ -99,7 +99,7 @@ async function encodeCheckpoint(directory: string, table: OrderedTable): Promise
   const file = await open(path, 'w');
   await writeCheckpoint(file, table, recovery.startWithoutJournal(TERM, START));
   await file.close();
-  // Converts the Buffer, whose `slice` does not copy.
+  // Convert the Buffer to a plain Uint8Array, because a Buffer's `slice` doesn't copy.
   return new Uint8Array(readFileSync(path));
 }
 
@@ -118,7 +118,7 @@ function checkpointReader(directory: string): RecordsTarget['read'] {
   };
 }
 
-/** Returns the first block without checks. */
+/** Returns the first block without validating it. */
 async function readCheckpointCarelessly([file]: readonly Bytes[]): Promise<string> {
   const table = new OrderedTable();
   const length = getUint32(file!, CHECKPOINT_HEAD);
@@ -129,7 +129,10 @@ async function readCheckpointCarelessly([file]: readonly Bytes[]): Promise<strin
 
 // ─── changes ───────────────────────────────────────────────────────────────────────────────────
 
-/** Reads changes without checksums. Any bytes must be applied completely or refused. */
+/**
+ * Fuzzes the changes in a batch, which have no checksum. Any input must be either applied
+ * completely or rejected.
+ */
 async function readChanges([changes]: readonly Bytes[]): Promise<string> {
   const table = new OrderedTable();
   applyChanges(table, changes!);
@@ -182,8 +185,8 @@ interface SampleStore {
 }
 
 /**
- * Makes a small store with every kind of record. Returns its table, the batches of its journal, and
- * a backup.
+ * Creates a small store with every kind of record. Returns its table, its journal's batches, and a
+ * backup.
  */
 async function makeStore(path: string): Promise<SampleStore> {
   const random = seededRandom(20_261);
@@ -205,7 +208,7 @@ async function makeStore(path: string): Promise<SampleStore> {
   };
 }
 
-/** Makes the targets. `scratch` holds the store and the altered files. */
+/** Creates the fuzz targets. The store and the altered files go in the `scratch` directory. */
 export async function recordsTargets(scratch: string): Promise<readonly RecordsTarget[]> {
   const { table, batches, backup } = await makeStore(join(scratch, 'sample'));
   const directory = join(scratch, 'altered');
@@ -214,7 +217,7 @@ export async function recordsTargets(scratch: string): Promise<readonly RecordsT
   mkdirSync(journal);
   const checkpoint = await encodeCheckpoint(directory, table);
   const backupMeaning = await entriesOf(backup, false);
-  /** Samples whose reader must return the original contents or refuse. */
+  /** Generates samples for which the reader must either return the original contents or throw. */
   const altering =
     (bytes: Bytes, meaning: string) =>
     (random: Random): Sample => ({
@@ -263,8 +266,7 @@ export interface RecordsResult {
 }
 
 /**
- * Runs a target with consecutive seeds until the time or the number is reached, or until an input
- * fails.
+ * Runs a target with consecutive seeds until it reaches the time or input limit, or an input fails.
  */
 export async function fuzzRecords(
   target: RecordsTarget,
@@ -292,7 +294,7 @@ export async function fuzzRecords(
   return { inputs, accepted, slowestMs, finding: undefined };
 }
 
-/** Alters a few bytes or, sometimes, whole sectors, as disks do. */
+/** Corrupts a few bytes, or sometimes whole sectors, as a faulty disk would. */
 function alter(bytes: Bytes, random: Random): Bytes {
   if (random.chance(0.7)) return mutate(bytes, random);
   const out = bytes.slice();
@@ -308,7 +310,9 @@ function alter(bytes: Bytes, random: Random): Bytes {
   return out;
 }
 
-/** Returns `accepted`, undefined for a permitted refusal, or the failure. */
+/**
+ * Returns `accepted` for a correct read, undefined for an allowed rejection, or else the failure.
+ */
 async function checkRead(
   read: RecordsTarget['read'],
   { altered, meanings, mayReject }: Sample,

@@ -2,7 +2,10 @@
 import { type Bytes, concatBytes } from '../../src/base/bytes.ts';
 import type { Random } from '../../src/base/random.ts';
 
-/** Changes, removes, duplicates, or inserts a few bytes, because almost valid inputs find the most bugs. */
+/**
+ * Changes, removes, duplicates, or inserts a few bytes, because nearly valid inputs find the most
+ * bugs.
+ */
 export function mutate(bytes: Bytes, random: Random): Bytes {
   let out: Bytes = bytes.slice();
   for (let i = random.integer(0, 6); i > 0 && out.length > 0; i--) {

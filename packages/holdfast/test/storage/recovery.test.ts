@@ -110,7 +110,7 @@ test('a paused owner that resumes cannot lower the progress file', () => {
   const before = readFileSync(join(directory, 'epoch'), 'utf8');
   raiseProgressFile(directory, 2, { term: 2, sequence: 9 });
   const after = readFileSync(join(directory, 'epoch'), 'utf8');
-  // The line that the first owner was about to write.
+  // Each owner writes to its own line, so the second owner left the first owner's line alone.
   const line = (text: string, at: number): string => text.split('\n')[at]!;
   expect(line(after, 1)).toBe(line(before, 1));
   expect(line(after, 2)).not.toBe(line(before, 2));
@@ -130,7 +130,7 @@ test('a batch stored as a value is not mistaken for a later batch when the outer
   expect(isTornEnd(file, 0, 5)).toBe(false);
 });
 
-/** A value that a client can store, and that looks like a batch. */
+/** A client can store a value that looks like a batch. */
 function forgeBatch(place: Uint8Array, version: number): void {
   writeBatchHead(place, BATCH_HEAD, {
     term: 1,
@@ -158,22 +158,25 @@ test.each([
   ['in the first segment', async () => {}],
   ['in the next segment', (journal: Journal) => journal.makeRoom(2 ** 14)],
   ['in a segment that was recycled on a full disk', (journal: Journal) => journal.restart()],
-])('a torn batch %s is not corruption, whatever values it held', async (_, changeSegment) => {
-  const options = journalOptions(1);
-  const journal = await Journal.open(options, START);
-  await changeSegment(journal);
-  const { position, segment } = journal;
-  const path = join(directory, segmentFile(segment));
-  const at = statSync(path).size - SECTOR_BYTES - journal.roomBytes;
-  const batch = new Uint8Array(4 * SECTOR_BYTES);
-  forgeBatch(batch.subarray(2 * SECTOR_BYTES), 1);
-  forgeBatch(batch.subarray(3 * SECTOR_BYTES), 2);
-  const fd = journal.write(batch, batch.length);
-  // The power fails before its first sector is on the disk.
-  writeSync(fd, new Uint8Array(SECTOR_BYTES), 0, SECTOR_BYTES, at);
-  await journal.close();
-  expect(await recover(directory, { position, segment }, () => {})).toMatchObject({ position });
-});
+])(
+  "a torn batch %s isn't treated as corruption, whatever values it held",
+  async (_, changeSegment) => {
+    const options = journalOptions(1);
+    const journal = await Journal.open(options, START);
+    await changeSegment(journal);
+    const { position, segment } = journal;
+    const path = join(directory, segmentFile(segment));
+    const at = statSync(path).size - SECTOR_BYTES - journal.roomBytes;
+    const batch = new Uint8Array(4 * SECTOR_BYTES);
+    forgeBatch(batch.subarray(2 * SECTOR_BYTES), 1);
+    forgeBatch(batch.subarray(3 * SECTOR_BYTES), 2);
+    const fd = journal.write(batch, batch.length);
+    // Simulate a power failure before the batch's first sector reaches the disk.
+    writeSync(fd, new Uint8Array(SECTOR_BYTES), 0, SECTOR_BYTES, at);
+    await journal.close();
+    expect(await recover(directory, { position, segment }, () => {})).toMatchObject({ position });
+  },
+);
 
 test("closing a journal waits until the next owner's segment is reserved", async () => {
   await (await Journal.open(journalOptions(1), START)).close();

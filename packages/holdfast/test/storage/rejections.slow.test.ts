@@ -56,7 +56,7 @@ async function makeStore(): Promise<void> {
   }
 }
 
-/** A digest of all data files, without sockets and the link that names the owner. */
+/** Returns a digest of all data files, ignoring sockets and the link that names the owner. */
 function contentOf(directory: string): string {
   const hash = createHash('sha256');
   for (const name of readdirSync(directory).sort()) {
@@ -309,7 +309,7 @@ describe.skipIf(process.getuid?.() !== 0)("another user's directory", () => {
     expect(contentOf(path)).toBe(before);
   });
 
-  test('is not taken over by root, whose files that user could not read', async () => {
+  test("isn't taken over by root, because the user couldn't read root's files", async () => {
     chmodSync(scratch, 0o755);
     mkdirSync(path, 0o700);
     chownSync(path, UNPRIVILEGED_UID, UNPRIVILEGED_UID);

@@ -134,7 +134,7 @@ describe('tokens keep increasing', () => {
     const tokens = [await nextToken(path)];
     copyFiles(path, copy);
     for (let round = 0; round < 3; round++) {
-      // The second opening checks that the first one's new epoch was durable.
+      // Reopening a second time checks that the epoch from the first time was durable.
       tokens.push(await nextToken(path), await nextToken(path));
       rmSync(path, { recursive: true });
       copyFiles(copy, path);
@@ -165,16 +165,19 @@ describe('a copy without a progress file', () => {
   test.each([
     ['opening', (copy: string) => open(copy)],
     ['restoring', (copy: string) => restore(backupAt(1), copy)],
-  ])('still gets a new epoch if %s it fails before that epoch is durable', async (_, fail) => {
-    const [path, copy] = [join(directory, 'original'), join(directory, 'copy')];
-    await nextToken(path);
-    cpSync(path, copy, { recursive: true, filter: (name) => !/epoch$|owner-|sock$/.test(name) });
-    const last = await nextToken(path);
-    vi.spyOn(Checkpoints.prototype, 'write').mockRejectedValueOnce(new Error('EIO'));
-    await expect(fail(copy)).rejects.toThrow('EIO');
-    expect(await nextToken(copy)).toBeGreaterThan(last);
-    expect(await readEpoch(copy)).not.toBe(await readEpoch(path));
-  });
+  ])(
+    'still gets a new epoch if the first attempt at %s it fails before that epoch is durable',
+    async (_, fail) => {
+      const [path, copy] = [join(directory, 'original'), join(directory, 'copy')];
+      await nextToken(path);
+      cpSync(path, copy, { recursive: true, filter: (name) => !/epoch$|owner-|sock$/.test(name) });
+      const last = await nextToken(path);
+      vi.spyOn(Checkpoints.prototype, 'write').mockRejectedValueOnce(new Error('EIO'));
+      await expect(fail(copy)).rejects.toThrow('EIO');
+      expect(await nextToken(copy)).toBeGreaterThan(last);
+      expect(await readEpoch(copy)).not.toBe(await readEpoch(path));
+    },
+  );
 });
 
 test('a copy can be loaded again right after its first start', async () => {

@@ -16,7 +16,7 @@ afterEach(() => {
   syncBuiltinESMExports();
 });
 
-/** Fails the next sync that a function of this name makes. */
+/** Fails the next sync that's made by a function with the given name. */
 function failSyncIn(name: string): void {
   fs.fdatasyncSync = (fd) => {
     if (!new Error().stack!.includes(name)) return fdatasyncSync(fd);

@@ -81,11 +81,14 @@ describe('a new owner', () => {
     damagedFile('journal-1-2'),
     missingFile('journal-1-2'),
     Object.assign(new Error('ENOENT: checkpoint-1-0'), { code: 'ENOENT' }),
-  ])('loads the store again if the previous owner may be alive: %s', async (error) => {
-    await (await open(directory)).write('k0');
-    vi.mocked(load.loadStore).mockRejectedValueOnce(error);
-    expect((await (await takeOver(directory)).versions('k')).size).toBe(1);
-  });
+  ])(
+    'retries loading the store after an error that a live previous owner could cause: %s',
+    async (error) => {
+      await (await open(directory)).write('k0');
+      vi.mocked(load.loadStore).mockRejectedValueOnce(error);
+      expect((await (await takeOver(directory)).versions('k')).size).toBe(1);
+    },
+  );
 
   test('reports corruption right away if the previous owner has exited', async () => {
     await nextToken(directory);
@@ -160,14 +163,14 @@ describe('a new owner', () => {
         await next.close();
         expect([heldFile(1), undefined]).toContain(nameOfFile());
       }
-      // The paused owner is forgotten once the last of its files has been replaced.
+      // The paused owner's marker files are removed once the last of its files has been replaced.
       expect(names().filter((name) => /^(former|held)-/.test(name))).toEqual([]);
     },
   );
 });
 
 describe('a replaced owner', () => {
-  test('rejects reads, writes, and followers with the same error, and can be closed', async () => {
+  test('rejects reads, writes, and change streams with the same error, and can be closed', async () => {
     const former = await open(directory);
     await former.write('k0');
     const successor = await takeOver(directory);

@@ -1,5 +1,6 @@
 /**
- * Tests that waiters and followers progress without notifications, and idle when nothing changes.
+ * Tests that waiters and change streams make progress without notifications, and stay idle when
+ * nothing changes.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
@@ -15,7 +16,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
   const { servers } = usePostgres();
 
   test.each(['refused', 'ignored'] as const)(
-    'a waiter learns of its grant if LISTEN is %s',
+    'a waiter finds out that it got the lock even if LISTEN is %s',
     async (fault) => {
       const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
       const [holder, waiter] = [
@@ -31,7 +32,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     },
   );
 
-  test('a waiter learns of its grant if its wait ends before its next poll', async () => {
+  test('a waiter still gets its lock if its wait times out before the next poll', async () => {
     const { pool } = poolWithoutListen(servers.direct.url, 'ignored');
     const clock = new ManualClock();
     const holder = await startClient(servers.direct.url);
@@ -47,7 +48,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     await within(waiting, 'the handoff');
   });
 
-  test('a view and a holder learn of changes if LISTEN is refused', async () => {
+  test('views and holders still see changes if the server rejects LISTEN', async () => {
     const { pool, hits } = poolWithoutListen(servers.direct.url, 'refused');
     const [other, client] = [
       await startClient(servers.direct.url),
@@ -63,7 +64,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     expect(hits()).toBeLessThanOrEqual(3);
   });
 
-  test('a follower stays idle while other sessions expire', async () => {
+  test('a change stream stays idle while other sessions expire', async () => {
     const { pool, queries } = countingPool(servers.direct.url);
     const other = await startClient(servers.direct.url);
     const by = { holder: 'test', host: 'here', pid: 1 };

@@ -1,3 +1,5 @@
+/** Tests how several backends share one directory, and how a guest takes over from its owner. */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -47,7 +49,7 @@ async function member(options?: DirectoryOptions): Promise<DirectoryBackend> {
 
 const keys = async (backend: Backend): Promise<string[]> => [...(await versions(backend)).keys()];
 
-/** A process that owns the directory, puts `mine` and then waits. */
+/** Starts a process that owns the directory, writes the key `mine`, and then waits. */
 async function ownerElsewhere(): Promise<ChildProcess> {
   const script = `
     import { openBackend } from ${JSON.stringify(bundled('packages/holdfast/src/backend/open.ts'))};
@@ -67,7 +69,7 @@ async function ownerElsewhere(): Promise<ChildProcess> {
 }
 
 describe('two backends on one directory', () => {
-  test('the first owns it, the second is its guest, and both see what either writes', async () => {
+  test("the first becomes the owner, the second becomes its guest, and each sees the other's writes", async () => {
     const [first, second] = [await member(), await member()];
     expect([first.role, second.role]).toEqual(['owner', 'guest']);
     await put(first, 'a');
@@ -76,7 +78,7 @@ describe('two backends on one directory', () => {
     expect(await keys(second)).toEqual(['a', 'b']);
   });
 
-  test('a value that is larger than a segment passes the socket, and survives a takeover', async () => {
+  test('a value larger than a journal segment can be sent over the socket, and survives a takeover', async () => {
     const [owner, guest] = [await member(), await member()];
     const value = '\u0001\n€😀'.repeat(110_000);
     await put(guest, 'large', value);
@@ -86,7 +88,7 @@ describe('two backends on one directory', () => {
     expect(await keys(guest)).toEqual(['large', 'small']);
   });
 
-  test('a batch whose answer ends with its owner is applied once', async () => {
+  test('a batch is applied once if the owner exits before it can respond', async () => {
     const [first, second] = [await member(), await member()];
     const { id: session } = await second.open(SESSION);
     const { apply } = Machine.prototype;
@@ -103,7 +105,7 @@ describe('two backends on one directory', () => {
     ]);
   });
 
-  test('recover after an internal error stops the store, and report it if it persists', async () => {
+  test('recover when an internal error stops the store, and report the error if it persists', async () => {
     const [first, second] = [await member(), await member()];
     const fail = (): never => {
       throw new TypeError('x is not a function');
@@ -129,7 +131,7 @@ describe('two backends on one directory', () => {
   });
 
   test.each(['{', 'null', '{"type":"call","method":"none"}'])(
-    'the message %s ends only its connection',
+    'the invalid message %s only closes the connection that sent it',
     async (line) => {
       const [, guest] = [await member(), await member()];
       const socket = createConnection(join(directory, ownerOf(directory)!.socket));
@@ -140,7 +142,7 @@ describe('two backends on one directory', () => {
     },
   );
 
-  test('of several guests exactly one becomes the owner', async () => {
+  test('exactly one of several guests becomes the new owner', async () => {
     const backends = [await member(), await member(), await member(), await member()];
     await backends[0]!.close();
     const rest = backends.slice(1);
@@ -149,7 +151,7 @@ describe('two backends on one directory', () => {
     expect(roles.sort()).toEqual(['guest', 'guest', 'owner']);
   });
 
-  test('a backend that was closed refuses calls instead of opening the directory again', async () => {
+  test('a closed backend rejects calls instead of reopening the directory', async () => {
     const [first, second] = [await member(), await member()];
     await second.close();
     await expect(put(second, 'a')).rejects.toMatchObject({ code: 'closed' });
@@ -157,7 +159,7 @@ describe('two backends on one directory', () => {
     await expect(first.status()).rejects.toMatchObject({ code: 'closed' });
   });
 
-  test('a batch whose signal is aborted already is rejected, and changes nothing', async () => {
+  test('a batch with an already aborted signal is rejected and changes nothing', async () => {
     const backend = await member();
     const { id: session } = await backend.open(SESSION);
     const applying = backend.apply(
@@ -176,7 +178,7 @@ describe('two backends on one directory', () => {
     expect(backup.equals(await buffer(second.backup()))).toBe(true);
   });
 
-  test('only this user can connect to the socket and read the data', async () => {
+  test('only the current user can connect to the socket and read the data', async () => {
     await member();
     const names = readdirSync(directory).filter((name) => !name.startsWith('owner-'));
     for (const name of names) expect(statSync(join(directory, name)).mode & 0o077).toBe(0);
@@ -184,9 +186,10 @@ describe('two backends on one directory', () => {
 });
 
 describe('an owner in another process', () => {
-  test('that is killed is replaced at once, and what it acknowledged is there', async () => {
+  test("is replaced immediately when it's killed, without losing acknowledged writes", async () => {
     const child = await ownerElsewhere();
-    // With the default, a guest that merely waited for this timeout would pass, too.
+    // With the default timeout, the test would also pass if the guest merely waited for it to
+    // expire.
     const guest = await member({ ownerTimeout: '10m' });
     expect(guest.role).toBe('guest');
     expect(await keys(guest)).toEqual(['mine']);
@@ -196,7 +199,7 @@ describe('an owner in another process', () => {
     expect(guest.role).toBe('owner');
   });
 
-  test('whose directory cannot be taken over for a while: all calls wait for one takeover', async () => {
+  test('makes all calls wait for a single takeover while its directory is temporarily unavailable', async () => {
     const child = await ownerElsewhere();
     const guest = await member();
     const progressFile = join(directory, 'epoch');
@@ -212,7 +215,7 @@ describe('an owner in another process', () => {
     expect(guest.role).toBe('owner');
   });
 
-  test('whose takeover failed half-way: a later call succeeds', async () => {
+  test('can still be replaced by a later call after a takeover fails halfway', async () => {
     const child = await ownerElsewhere();
     const guest = await member();
     const before = ownerOf(directory)?.term;
@@ -231,7 +234,7 @@ describe('an owner in another process', () => {
     expect(await keys(guest)).toEqual(['mine']);
   });
 
-  test('that is killed while a lock is held here leaves the lock held, under the same token', async () => {
+  test('can be killed without this process losing its lock or its token', async () => {
     const child = await ownerElsewhere();
     await using client = await connect(`file:${directory}`, { ttl: 5_000 });
     const grant = await client.acquire('thing');

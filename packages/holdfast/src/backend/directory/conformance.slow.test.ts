@@ -9,7 +9,7 @@ import { backendSuite } from '../../testing/backend/suite.ts';
 
 for (const role of ['owner', 'guest'] as const) {
   const open = () => openDirectory(role, new ManualClock());
-  describe(`the ${role} of a directory keeps the backend contract`, () => {
+  describe(`the ${role} of a directory satisfies the backend contract`, () => {
     for (const { name, run } of backendSuite({ open })) it(name, run);
   });
 }

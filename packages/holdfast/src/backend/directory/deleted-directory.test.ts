@@ -1,3 +1,5 @@
+/** Tests what a running process does after its store's directory is deleted. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,7 +10,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { nextTerm } from '../../storage/file/owner.ts';
 import { DirectoryBackend } from './backend.ts';
 
-test('a process whose directory was deleted creates no new store, and uses none that another one made', async () => {
+test("a process whose directory was deleted neither creates a new store nor uses another process's", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-deleted-'));
   onTestFinished(() => rmSync(root, { recursive: true, force: true }));
   const path = join(root, 'locks');

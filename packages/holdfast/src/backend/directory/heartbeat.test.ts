@@ -1,3 +1,5 @@
+/** Tests the heartbeat that a guest uses to detect an unresponsive owner. */
+
 import { describe, expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { BUSY_FACTOR, startHeartbeat } from './heartbeat.ts';
@@ -27,7 +29,7 @@ async function advance(clock: ManualClock, ms: number): Promise<void> {
 }
 
 describe('a heartbeat', () => {
-  test('goes on as long as there are answers', async () => {
+  test('keeps running as long as it gets responses', async () => {
     const { clock, ends, stop } = watched(() => Promise.resolve());
     await advance(clock, 20 * TIMEOUT_MS);
     expect(ends).toEqual([]);
@@ -35,7 +37,7 @@ describe('a heartbeat', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('fails when a question stays unanswered for the timeout, and not before', async () => {
+  test('fails when a ping gets no response within the timeout, and not before', async () => {
     const { clock, ends } = watched(() => new Promise(() => {}));
     await advance(clock, TIMEOUT_MS - 50);
     expect(ends).toEqual([]);
@@ -44,14 +46,14 @@ describe('a heartbeat', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('fails at once when a question is refused', async () => {
+  test('fails immediately when a ping is rejected', async () => {
     const { ends, clock } = watched(() => Promise.reject(new Error('gone')));
     await settled();
     expect(ends).toEqual(['rejected']);
     expect(clock.pending).toBe(0);
   });
 
-  test('a process that waits for a processor has more time to answer, but not without limit', async () => {
+  test('allows a limited amount of extra time when the other process is waiting for a CPU', async () => {
     const clock = new ManualClock();
     const ends: string[] = [];
     startHeartbeat({
@@ -67,7 +69,7 @@ describe('a heartbeat', () => {
     expect(ends).toEqual(['unresponsive']);
   });
 
-  test('asks rarely, and at once when the other process is stopped', async () => {
+  test('pings rarely, but pings immediately when the other process is stopped', async () => {
     const clock = new ManualClock();
     let asked = 0;
     let isStopped = false;

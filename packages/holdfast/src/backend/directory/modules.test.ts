@@ -1,3 +1,5 @@
+/** Tests which modules the directory backend loads. */
+
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
 import { listLoadedModules } from '#support/loaded-modules.ts';

@@ -1,3 +1,5 @@
+/** Tests how a guest tells whether the owner's process is stopped. */
+
 import { spawn } from 'node:child_process';
 import { hostname } from 'node:os';
 import { expect, onTestFinished, test } from 'vitest';
@@ -6,7 +8,7 @@ import type { Owner } from '../../storage/file/owner.ts';
 import { isStopped } from './owner-process.ts';
 
 test.runIf(process.platform === 'linux')(
-  'an owner on another host is not mistaken for a stopped local process with its id',
+  "an owner on another host isn't mistaken for a stopped local process with the same pid",
   async () => {
     const child = spawn('sleep', ['60']);
     onTestFinished(() => void child.kill('SIGKILL'));

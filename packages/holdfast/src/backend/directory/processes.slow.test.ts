@@ -59,7 +59,7 @@ async function kill(child: ChildProcess): Promise<void> {
   await once(child, 'exit');
 }
 
-it('is free at once for the next process, and for one that waits', async () => {
+it("a killed process's lock is immediately available to a new process or to a waiter", async () => {
   const path = await directory();
   const first = await holder(path);
   await kill(first.child);
@@ -72,7 +72,7 @@ it('is free at once for the next process, and for one that waits', async () => {
   await (await waiting).release();
 });
 
-it('is free at once if the holder ends in the same turn in which it gets the lock', async () => {
+it('a lock is freed immediately if its holder is killed right after acquiring it', async () => {
   const path = await directory();
   const { child } = await holder(path, { more: 'process.kill(process.pid, "SIGKILL");' });
   expect(child.signalCode ?? (await once(child, 'exit'))[1]).toBe('SIGKILL');
@@ -89,7 +89,7 @@ function childOf(said: string): number {
     try {
       process.kill(pid, 'SIGKILL');
     } catch {
-      // It already exited.
+      // The child has already exited.
     }
   });
   return pid;
@@ -98,7 +98,7 @@ function childOf(said: string): number {
 it.runIf(process.platform === 'linux').for([
   ['before', 'started before it had a lock'],
   ['more', 'started later'],
-] as const)('is not free while a child of it works, $1', async ([when]) => {
+] as const)("a killed process's lock stays held while its child is running, $1", async ([when]) => {
   const path = await directory();
   const { child, said } = await holder(path, { [when]: START });
   const pid = childOf(said);
@@ -112,7 +112,7 @@ it.runIf(process.platform === 'linux').for([
   await grant.release();
 });
 
-it('is free after the TTL, even if a child process is still running', async () => {
+it("a killed process's lock is freed after the TTL, even if its child is still running", async () => {
   const path = await directory();
   const { child, said } = await holder(path, { more: START, ttl: '2s' });
   const pid = childOf(said);
@@ -123,7 +123,7 @@ it('is free after the TTL, even if a child process is still running', async () =
   await grant.release();
 });
 
-it('a socket that a dead process left without a session is removed', async () => {
+it('removes the socket of a dead process that had no session', async () => {
   const path = await directory();
   await (await open(path)).acquire('a');
   const left = join(path, 'process-00');
@@ -133,9 +133,9 @@ it('a socket that a dead process left without a session is removed', async () =>
   expect(readdirSync(path).filter((name) => name.startsWith('process-'))).toHaveLength(1);
 });
 
-/** Adds a process of another user to a directory that looks like `/proc`. */
+/** Adds another user's process to a fake `/proc` directory. */
 async function addForeign(proc: string, pid: number, stat: string): Promise<void> {
-  // Root may read every file, so the environment is a directory, which cannot be read.
+  // Root can read any file, so we make `environ` a directory to make reading it fail.
   await mkdir(join(proc, `${pid}`, 'environ'), { recursive: true });
   await writeFile(join(proc, `${pid}`, 'stat'), `${pid} (a (b) c) ${stat}`);
 }
@@ -144,7 +144,7 @@ function statOf(startTicks: number, { state = 'S', flags = 0x400000, parent = 1 
   return `${state} ${parent} 1 1 0 -1 ${flags} 0 0 0 0 0 0 0 0 20 0 1 0 ${startTicks} 0 0`;
 }
 
-it('takes a process whose environment is unreadable for a child only if it started later', async () => {
+it('treats a process with an unreadable environment as a possible child only if it started after the holder', async () => {
   const proc = await directory();
   const holder = 'process-1.sock pid:[1] 500';
   await mkdir(join(proc, 'self', 'ns'), { recursive: true });
@@ -188,7 +188,7 @@ it('an owned lock is free after its TTL, even if no process has used the store s
   expect(await second.tryAcquire('long')).toBeUndefined();
 });
 
-it('a cooldown passes while the store is closed', async () => {
+it('a cooldown keeps counting down while the store is closed', async () => {
   const path = await directory();
   const begins = async (): Promise<boolean> => {
     await using locks = await connect(path);

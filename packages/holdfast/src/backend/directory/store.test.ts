@@ -22,10 +22,13 @@ import { restore, verifyStore } from './maintenance.ts';
 import { parseOptions } from './options.ts';
 import { becomeOwner } from './owner.ts';
 
-describe('a session of 10 s', () => {
+describe('a session with a TTL of 10 s', () => {
   const WALL_MS = 1_750_000_000_000;
 
-  /** Returns a function that opens the store at a later time, and tells whether the session still has its lock. */
+  /**
+   * Returns a function that reopens the store at a later time and reports whether the session still
+   * has its lock.
+   */
   async function hold(life: SessionRequest['life']) {
     const path = temporaryDirectory();
     const at = (wallS: number, uptimeS: number) =>
@@ -42,20 +45,20 @@ describe('a session of 10 s', () => {
     };
   }
 
-  test('gets its whole TTL from the next owner, and no more from short-lived later ones', async () => {
+  test('gets a full TTL from the next owner, but no extra time from later short-lived owners', async () => {
     const isHeld = await hold('process');
     for (const seconds of [50, 54, 59]) expect(await isHeld(seconds)).toBe(true);
     expect(await isHeld(60)).toBe(false);
   });
 
-  test('does not end by a countdown from before its last renewal', async () => {
+  test("restarts its countdown when it's renewed", async () => {
     const isHeld = await hold('process');
     await isHeld(1);
     await isHeld(9, { renews: true });
     expect(await isHeld(18)).toBe(true);
   });
 
-  test('that outlives processes counts from its last renewal, and only if both clocks agree', async () => {
+  test('that outlives its process expires one TTL after its last renewal, but only if both clocks agree', async () => {
     const isHeld = await hold('ttl');
     await isHeld(9, { renews: true });
     expect(await isHeld(18)).toBe(true);
@@ -73,14 +76,14 @@ describe('a session of 10 s', () => {
     expect(await isHeld(11, { uptimeS: 10 })).toBe(false);
   });
 
-  test('ends although the clock was set back', async () => {
+  test('expires even if the clock was set back', async () => {
     const isHeld = await hold('ttl');
     expect(await isHeld(-1_000, { uptimeS: 101 })).toBe(true);
     expect(await isHeld(-990, { uptimeS: 111 })).toBe(false);
   });
 });
 
-test('reads, notices, renewals and repeated batches write nothing', async () => {
+test("reads, notices, renewals, and duplicate batches don't write to the disk", async () => {
   const backend = await member(temporaryDirectory());
   const { id: session } = await backend.open(SESSION);
   const batch = { session, number: 1, operations: [lockRequest('a')] };
@@ -106,7 +109,7 @@ test.each(['renew', 'status'] as const)('a replaced owner stops serving %s', asy
   await Promise.all([former.close(), next.close()]);
 });
 
-test('a follower that has failed does not stop the store', async () => {
+test("a failed change stream doesn't stop the store", async () => {
   const path = temporaryDirectory();
   const backend = await member(path);
   const updates = backend.followRecords('', new AbortController().signal)[Symbol.asyncIterator]();
@@ -121,7 +124,7 @@ test('a follower that has failed does not stop the store', async () => {
   expect(ownerOf(path)?.term).toBe(1);
 });
 
-test('a full store refuses puts, allows deletes, and bounds its empty sessions', async () => {
+test('a full store rejects puts, allows deletes, and limits the number of empty sessions', async () => {
   const backend = await member(temporaryDirectory(), { quotaBytes: 100_000 });
   await put(backend, 'large', 'x'.repeat(100_000));
   expect(await put(backend, 'a')).toMatchObject({ type: 'rejected', code: 'no-space' });
@@ -132,7 +135,7 @@ test('a full store refuses puts, allows deletes, and bounds its empty sessions',
   expect(await put(backend, 'a')).toMatchObject({ type: 'written' });
 });
 
-test('jobs that take one lock and exit never leave more than 2 MB, and no rows', async () => {
+test('short-lived clients that each take one lock keep the store under 2 MB and leave no records behind', async () => {
   const path = temporaryDirectory();
   for (let job = 0; job < 20; job++) {
     const locks = await connect(path);
@@ -145,7 +148,7 @@ test('jobs that take one lock and exit never leave more than 2 MB, and no rows',
 });
 
 test.each(['restore', 'copy'])(
-  'after a %s, a lock stays taken for a whole TTL, but cannot be renewed',
+  "after a %s, a lock stays held for a full TTL, but can't be renewed",
   async (how) => {
     const [path, target] = [temporaryDirectory(), temporaryDirectory()];
     const clock = new ManualClock();
@@ -177,7 +180,7 @@ test.each(['restore', 'copy'])(
   },
 );
 
-test('a restore stays above tokens that were ahead of the clock', async () => {
+test('tokens keep increasing after a restore, even if they were ahead of the clock', async () => {
   const path = temporaryDirectory();
   const backend = await member(path);
   const backup = await buffer(backend.backup());

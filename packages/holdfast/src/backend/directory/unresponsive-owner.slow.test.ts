@@ -85,7 +85,7 @@ class Peer {
     this.#child.kill(signal);
   }
 
-  /** Resolves when the process is stopped. */
+  /** Resolves once the process has been stopped. */
   stop(): Promise<void> {
     return stopProcess(this.pid);
   }
@@ -205,7 +205,7 @@ describe('an owner that was stopped', () => {
   );
 
   test(
-    'loses nothing that it acknowledged, whatever it was doing when it was stopped',
+    "doesn't lose acknowledged writes, no matter what it was doing when it was stopped",
     async () => {
       const owner = await peer(CLIENT);
       const guest = await member();
@@ -229,7 +229,7 @@ describe('an owner that was stopped', () => {
   );
 
   test(
-    'is replaced also by a process that never was its guest',
+    'can be replaced by a process that was never its guest',
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask('put before')).toMatch(/^acknowledged /);
@@ -278,7 +278,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test.each([{ ttl: 5_000 }, { ttl: 5_000, lockDelay: 60_000 }])(
-    'is replaced before the deadline of a guest, however long `ownerTimeout` is: %o',
+    'is replaced before a guest loses its lock, even with a long `ownerTimeout`: %o',
     async ({ ttl, ...options }) => {
       const owner = await peer(CLIENT);
       const guest = await member({ ownerTimeout: TEST_MS_MAX });
@@ -292,7 +292,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'does not keep a guest from getting a free lock at its first try',
+    "doesn't stop a guest from acquiring an uncontended lock on the first attempt",
     async () => {
       const owner = await peer(CLIENT);
       await using client = await connect(directory);
@@ -303,7 +303,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'is replaced also by a new process, which can end',
+    'can be replaced by a new process, which then exits normally',
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
@@ -315,13 +315,14 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'is replaced also if it was found out after the deadline, as on a busy machine',
+    "is replaced even if it's only found to be unresponsive after the connection deadline",
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
-      // The first reading of the clock sets the deadline.
+      // The deadline is based on the first clock reading, so this puts it in the past.
       using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
-      // The first attempt fails for another reason, so only the last finds the owner unresponsive.
+      // The first attempt fails for an unrelated reason, so only the last attempt finds the owner
+      // unresponsive.
       using _connect = vi
         .spyOn(Guest, 'connect')
         .mockRejectedValueOnce(new HoldfastError('unavailable', 'the owner is busy'));
@@ -331,7 +332,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'is followed by a process that has waited for its end until after the deadline',
+    "is replaced by a waiting process when it's killed, even after the connection deadline",
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
@@ -346,7 +347,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    'is not given up before `ownerTimeout`, while no session is in danger',
+    "isn't replaced before `ownerTimeout` unless a session is about to expire",
     async () => {
       const owner = await peer(CLIENT);
       const { client } = await connected(TEST_MS_MAX);
@@ -359,7 +360,7 @@ describe('an owner with a blocked event loop', () => {
   );
 });
 
-test('a timeout that is too short for any process is refused', async () => {
+test("rejects an `ownerTimeout` that is too short or isn't a finite number", async () => {
   for (const ownerTimeout of [0, -1, 99, Number.NaN, Number.POSITIVE_INFINITY]) {
     await expect(DirectoryBackend.open(directory, { ownerTimeout })).rejects.toMatchObject({
       code: 'invalid-argument',

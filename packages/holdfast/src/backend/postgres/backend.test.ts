@@ -29,7 +29,7 @@ test.each([
   ['53100', 'unavailable', 'unknown'],
   ['EPIPE', 'unavailable', 'unknown'],
   ['42601', 'internal', 'unknown'],
-])('the error %s is %s, with the outcome %s', (state, code, outcome) => {
+])('maps the error %s to the code %s and the outcome %s', (state, code, outcome) => {
   const error = Object.assign(new Error('failed'), { code: state });
   expect(toHoldfastError(error, true)).toMatchObject({ code, outcome });
   expect(toHoldfastError(error, false).outcome).toBe('rejected');
@@ -53,7 +53,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     return () => client.query('commit');
   }
 
-  test('a blocked batch delays no renewal, gives up, and can be repeated', async () => {
+  test('a blocked batch times out without delaying renewals, and can be retried', async () => {
     await using backend = await open(servers.direct.url);
     const session = await openSession(backend);
     await backend.renew(session.id);
@@ -65,7 +65,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(await session.apply(put('blocked', 'x'))).toMatchObject([{ type: 'written' }]);
   });
 
-  test('a refused operation does not affect the others of its batch', async () => {
+  test("a rejected operation doesn't affect the other operations in its batch", async () => {
     await using backend = await open(servers.direct.url);
     await sql(`alter table holdfast.record add check (key <> 'bad')`);
     const results = await (await openSession(backend)).apply(
@@ -76,20 +76,23 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(results.map(({ type }) => type)).toEqual(['written', 'rejected', 'written']);
   });
 
-  test.skipIf(!hasPooler)('a follower gets a write that commits after a later one', async () => {
-    await using backend = await open(servers.pooled.url);
-    const next = follow(backend, 'order/');
-    await next();
-    const commit = await beginTransaction(
-      `insert into holdfast.record values ('order/slow', '', 1)`,
-    );
-    await (await openSession(backend)).apply(put('order/quick', ''));
-    expect(await next()).toMatchObject({ isWhole: false, records: [{ key: 'order/quick' }] });
-    await commit();
-    expect(await next()).toMatchObject({ isWhole: false, records: [{ key: 'order/slow' }] });
-  });
+  test.skipIf(!hasPooler)(
+    "a change stream doesn't miss a write that commits out of order",
+    async () => {
+      await using backend = await open(servers.pooled.url);
+      const next = follow(backend, 'order/');
+      await next();
+      const commit = await beginTransaction(
+        `insert into holdfast.record values ('order/slow', '', 1)`,
+      );
+      await (await openSession(backend)).apply(put('order/quick', ''));
+      expect(await next()).toMatchObject({ isWhole: false, records: [{ key: 'order/quick' }] });
+      await commit();
+      expect(await next()).toMatchObject({ isWhole: false, records: [{ key: 'order/slow' }] });
+    },
+  );
 
-  test('a follower that has missed a tombstone reads anew', async () => {
+  test('a change stream reloads all records if it missed a deletion', async () => {
     await using backend = await open(servers.direct.url);
     const session = await openSession(backend);
     await session.apply(put('gone/a', ''));
@@ -100,14 +103,14 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(await next()).toMatchObject({ isWhole: true, records: [] });
   });
 
-  test('an overdue session is not renewed, even before it is removed', async () => {
+  test("an expired session can't be renewed, even if it hasn't been removed yet", async () => {
     await using backend = await open(servers.direct.url);
     const { id } = await openSession(backend);
     await sql(`update holdfast.deadline set expires = now() where session = '${id}'`);
     await expect(backend.renew(id)).rejects.toMatchObject({ code: 'session-lost' });
   });
 
-  test('a clock that was set back gives no session more than one TTL, and lowers no token', async () => {
+  test('setting the clock back never extends a session beyond one TTL or lowers a token', async () => {
     const options = { backend: { schema: 'clock' } };
     const holder = await startClient(servers.direct.url, options);
     const { token } = await holder.acquire('a', { ttl: '10m' });
@@ -119,7 +122,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(next.token).toBeGreaterThan(token);
   });
 
-  test('a connection that accepts no writes is replaced, as after a switchover', async () => {
+  test('replaces a connection that has become read-only, as after a switchover', async () => {
     await (await open(servers.direct.url)).close();
     await sql(
       'create role demoted superuser login; alter role demoted set default_transaction_read_only = on',
@@ -133,7 +136,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     await backend.status();
   });
 
-  test('calls obey their signal on a silent connection, which is then replaced, and close waits for nothing', async () => {
+  test("an unresponsive connection is replaced, and doesn't block an abort or `close`", async () => {
     await using proxy = await startProxy(servers.direct.port);
     const backend = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`, {
       clock: clockWithoutTimeouts,
@@ -151,7 +154,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(await Promise.all(calls)).toEqual(['closed', 'closed']);
   });
 
-  test('backends that are killed cost no acknowledged write and apply none twice', async () => {
+  test('killing server processes never loses an acknowledged write or applies one twice', async () => {
     const counter = (await startClient(`${servers.direct.url}?application_name=victim`)).counter(
       'kills',
     );
@@ -185,7 +188,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     expect(stuck.stdout).toBe('1');
   });
 
-  test('no copy of a batch is acknowledged without the synchronous standby, whatever the settings are', async () => {
+  test('never acknowledges a batch or its retry without the synchronous standby, regardless of settings', async () => {
     const server = await startPostgres({
       settings: {
         synchronous_commit: 'off',
@@ -206,7 +209,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
   });
 
   test.each(ROUTES)(
-    'a batch whose wait for the standby is cancelled is acknowledged only by a later copy (%s)',
+    "if a batch's wait for the standby is canceled, only a later retry is acknowledged (%s)",
     async (route) => {
       const server = await startPostgres();
       onTestFinished(() => server.stop());
@@ -230,7 +233,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     },
   );
 
-  test('no copy of the request for a new epoch is acknowledged without the standby', async () => {
+  test('never acknowledges a new epoch without the standby, even on a retry', async () => {
     await using server = await startPostgres();
     await using backend = await open(server.url);
     const request = { after: (await backend.status()).epoch, above: 1_000 };
@@ -242,7 +245,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
     }
   });
 
-  test('views show holders, waiters and schedules', async () => {
+  test('the SQL views show holders, waiters, and schedules', async () => {
     const client = await startClient(servers.direct.url, {
       holder: 'me',
       backend: { schema: 'shown' },

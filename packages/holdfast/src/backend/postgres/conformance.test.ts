@@ -1,3 +1,5 @@
+/** Runs the backend conformance suite on PostgreSQL. */
+
 import { afterAll, describe, it } from 'vitest';
 import { hasPostgres, ROUTES, usePostgres } from '#support/postgres-backend.ts';
 import { backendSuite } from '../../testing/backend/suite.ts';
@@ -47,7 +49,7 @@ describe.skipIf(!hasPostgres)('on a real server', () => {
         };
       },
     });
-    describe(`PostgreSQL, ${route}, keeps the backend contract`, () => {
+    describe(`PostgreSQL (${route}) satisfies the backend contract`, () => {
       for (const { name, run } of suite) it(name, run);
     });
   }

@@ -31,7 +31,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     return urlFor(role);
   }
 
-  test('a client that gets only one connection works with it, and takes a second when it can', async () => {
+  test('a client works with a single connection, and opens a second one when it can', async () => {
     const client = await startClient(await createRole('scarce', 1), { ttl: '1500ms' });
     const kept = await client.acquire('scarce/kept', { waitTimeout: '2s' });
     const other = await (await startClient(servers.direct.url)).acquire('scarce/awaited');
@@ -44,7 +44,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await expectConnections('scarce', 2);
   });
 
-  test('without any connection, a session does not open, and the error names the remedy', async () => {
+  test('opening a session fails with advice if no connection is available', async () => {
     const clock = new ManualClock();
     await using backend = await open(await createRole('refused'), { clock });
     await sql('alter role refused connection limit 0');
@@ -55,7 +55,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     });
   });
 
-  test('both connections stay while a session lives, and close after it', async () => {
+  test('both connections stay open during a session, and close after it ends', async () => {
     const clock = new ManualClock();
     await using backend = await open(await createRole('kept'), { clock });
     const by = { holder: 'test', host: 'here', pid: 1 };
@@ -70,7 +70,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await expectConnections('kept', 0);
   });
 
-  test('a session that outlives its process lets its connections close', async () => {
+  test('idle connections close even though a session that outlives its process still exists', async () => {
     const clock = new ManualClock();
     await using backend = await open(await createRole('detached'), { clock });
     await openSession(backend);
@@ -82,7 +82,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     ['first', 'asc'],
     ['second', 'desc'],
   ])(
-    'a client that cannot get its %s connection back works with the other',
+    "a client that can't reopen its %s connection keeps working with the other one",
     async (role, order) => {
       const client = await startClient(await createRole(role), { ttl: '1500ms' });
       const kept = await client.acquire(`${role}/kept`);
@@ -126,7 +126,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     expect(lines).toEqual([expect.stringMatching(/^pooled warn .*direct URL/)]);
   });
 
-  test('a role that can only read cannot grant or end a lock with a notification', async () => {
+  test("a read-only role can't grant or revoke a lock by sending a notification", async () => {
     const { pool, queries } = countingPool(servers.direct.url);
     const held = await (await startClient(servers.direct.url)).acquire('forged');
     let isGranted = false;

@@ -12,11 +12,11 @@ import { clockWithoutTimeouts, eventually, within } from '#support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 
-describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
+describe.skipIf(!hasPostgres)('the load on PostgreSQL', () => {
   const { servers, sql } = usePostgres();
 
   describe.each(ROUTES)('%s', (route) => {
-    test('a free cycle is two messages', async () => {
+    test('acquiring and releasing an uncontended lock takes two messages', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const client = await startClient(pool, { ttl: '10m' });
       await client.withLock('free', () =>
@@ -28,10 +28,11 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       expect(queries).toEqual(Array(40).fill('serve_plain'));
     });
 
-    test('a client that holds nothing only sends its contention summary after one TTL', async () => {
+    test('a client without locks sends nothing but its contention summary, after one TTL', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const client = await startClient(pool, { ttl: 1_500 });
-      // Only a wait of at least 100 ms is reported, so a shorter one would depend on the machine's speed.
+      // Only waits of at least 100 ms are reported, so the callback sleeps long enough to cause one
+      // on any machine.
       const hold = () => client.withLock('idle', () => sleep(systemClock, 400));
       await Promise.all([hold(), hold()]);
       await sleep(systemClock, 1_500);
@@ -41,7 +42,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       expect(queries).toEqual(['open', 'apply']);
     });
 
-    test('a waiter and a view poll only behind a pooler', async () => {
+    test("waiters and views only poll when they're behind a pooler", async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const options = { ttl: '10m', namespace: `${route}/` } as const;
       const [holder, waiter] = [
@@ -65,7 +66,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     });
   });
 
-  test('a client has two connections at most, and leaves none', async () => {
+  test('a client opens at most two connections, and closes them all', async () => {
     const client = await startClient(`${servers.direct.url}?application_name=counted`);
     const count = () =>
       sql(`select count(*) from pg_stat_activity where application_name = 'counted'`);
@@ -77,12 +78,13 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     await eventually(async () => (await count()) === '0', 'the end of the connections');
   });
 
-  test.skipIf(!hasPooler)('nothing stays on a connection of a pooler', async () => {
+  test.skipIf(!hasPooler)("leaves no session state on a pooler's connection", async () => {
     const client = await startClient(servers.pooled.url);
     await client.withLock('a', () => client.view('a').ready());
     const { pool } = countingPool(servers.pooled.url);
     const connection = await pool.connect();
-    // The isolation level is listed once it was set, although each transaction resets it.
+    // PostgreSQL lists the isolation level once it has been set, even though each transaction
+    // resets it.
     const { rows } =
       await connection.query(`select pg_listening_channels() union select name from pg_prepared_statements
       union select name from pg_settings where source = 'session' and name not in ('application_name', 'transaction_isolation')`);
@@ -92,7 +94,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
   });
 
   test.runIf(process.env.HOLDFAST_TEST_LONG)(
-    'a million names leave at most twice the rows of 100,000',
+    'a million lock names leave at most twice as many rows as 100,000 names do',
     { timeout: 900_000 },
     async () => {
       const client = await startClient(servers.direct.url);

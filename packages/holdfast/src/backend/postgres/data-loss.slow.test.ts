@@ -15,7 +15,7 @@ import { locate } from '../../../../../scripts/packages.mjs';
 import { connect } from '../../client/client.ts';
 import { open } from './open.ts';
 
-describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
+describe.skipIf(!hasPostgres)('PostgreSQL after data loss', () => {
   const { servers, sql, urlFor } = usePostgres();
   const run = (command: string, args: string[], input = ''): string =>
     execFileSync(locate(command)!, ['-d', servers.direct.url, ...args], {
@@ -29,7 +29,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     run('psql', ['-X', '-q', '-v', 'ON_ERROR_STOP=1'], text);
   const restore = (text: string): string => runScript(`drop schema holdfast cascade;\n${text}`);
 
-  /** A grant of a process that has no earlier state. */
+  /** Acquires a lock from a new client, which knows nothing about earlier tokens. */
   async function grantOnce(url = servers.direct.url) {
     await using client = await connect(url);
     return await client.withLock('printer', ({ token, session }) => ({
@@ -44,7 +44,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expect(new Set(grants.map(({ epoch }) => epoch)).size).toBe(grants.length);
   }
 
-  test('after failovers to standbys that lag, every new token is above every lost one', async () => {
+  test('after a failover to a lagging standby, new tokens are higher than all the lost ones', async () => {
     const primary = await startPostgres();
     onTestFinished(() => primary.stop());
     await using proxy = await startProxy(primary.port);
@@ -107,7 +107,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
       await client.withLock('prepared', () => {}, { waitTimeout: '2s' });
   });
 
-  test('it is only unavailable while a dump is restored piece by piece', async () => {
+  test('calls fail with `unavailable` while a dump is only partly restored', async () => {
     await grantOnce();
     await sql(
       'create role app login; grant usage on schema holdfast to app; grant all on all tables in schema holdfast to app',
@@ -130,7 +130,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await openSession(app);
   });
 
-  test('a snapshot begins a new epoch if a client misses a batch, or the operator says so', async () => {
+  test("restoring a snapshot starts a new epoch if a client's batch is missing or the operator asks for one", async () => {
     const grants = [await grantOnce()];
     await using backend = await open(servers.direct.url);
     const session = await openSession(backend);
@@ -142,7 +142,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expectNewEpochs([...grants, await grantOnce()]);
   });
 
-  test('a lock whose renewals were lost stays taken for a TTL', async () => {
+  test('a lock stays held for one TTL after a restore loses its renewals', async () => {
     await (await startClient(servers.direct.url, { ttl: '10m' })).acquire('renewed');
     await sql(
       `update holdfast.deadline set expires = now(); update holdfast.meta set incarnation = ''`,
@@ -151,7 +151,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expect(await other.tryAcquire('renewed')).toBeUndefined();
   });
 
-  test('a restart is no loss: epoch and sessions continue', async () => {
+  test('the epoch and its sessions survive a server restart', async () => {
     await using before = await open(servers.direct.url);
     const { id } = await openSession(before);
     await before.close();

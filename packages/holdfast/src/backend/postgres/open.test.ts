@@ -1,3 +1,5 @@
+/** Tests opening the PostgreSQL backend and installing its schema. */
+
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { listLoadedModules } from '#support/loaded-modules.ts';
@@ -6,11 +8,11 @@ import { PLANT_OPERATORS, startPostgres } from '#support/servers/postgres.ts';
 import { open } from './open.ts';
 import { tryInstallSql } from './schema.ts';
 
-test('the SQL has no question mark, which migration tools take for a parameter', () => {
+test('the SQL contains no question marks, which migration tools treat as parameters', () => {
   expect(tryInstallSql('holdfast')).not.toContain('?');
 });
 
-test('a bad URL is refused without its password', async () => {
+test('rejects an invalid URL without revealing its password', async () => {
   const error = await open('postgres://app:se/cret@host/db').catch((thrown) => thrown);
   expect(error).toMatchObject({
     code: 'invalid-argument',
@@ -25,7 +27,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     await client.withLock('a', () => client.counter('n').add());
   };
 
-  test('processes that start together make one schema', async () => {
+  test('processes that start at the same time create the schema once', async () => {
     await Promise.all([1, 2, 3, 4].map(() => use(servers.direct.url, 'user')));
     expect(await sql('select count(*) from "user".meta')).toBe('1');
   });
@@ -40,7 +42,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
   );
 
   test.each(['missing', 'prepared', 'installed'])(
-    'the GRANT that the error names is enough for a schema that is %s',
+    'the GRANT that the error suggests is sufficient for a schema that is %s',
     async (name) => {
       await sql(`create role "${name}" login`);
       if (name === 'prepared') await sql('create schema prepared');
@@ -53,7 +55,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     },
   );
 
-  test('a pool that the application has used up still takes and renews locks', async () => {
+  test('locks can be acquired and renewed even when the application has exhausted its pool', async () => {
     const pool = new pg.Pool({ connectionString: servers.direct.url, max: 1 });
     const taken = await pool.connect();
     const client = await startClient(pool);
@@ -64,7 +66,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     await pool.end();
   });
 
-  test('a pool whose clients do not speak the protocol themselves, as with pg-native, is refused', async () => {
+  test('rejects a pool of native clients, such as pg-native', async () => {
     const pool = Object.assign(new pg.Pool(), { Client: class {} });
     await expect(open(pool)).rejects.toMatchObject({ code: 'unsupported' });
   });
@@ -75,19 +77,19 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     expect(loaded.filter((name) => name.includes('/packages/etcd/'))).toEqual([]);
   }, 60_000);
 
-  test('the default isolation level does not matter', async () => {
+  test('works with any default isolation level', async () => {
     await sql(
       `create role careful superuser login; alter role careful set default_transaction_isolation = serializable`,
     );
     await Promise.all([1, 2, 3].map(() => use(urlFor('careful'), 'careful')));
   });
 
-  test('runs no operator that another role has created', async () => {
+  test('never runs an SQL operator that another role created', async () => {
     await sql(PLANT_OPERATORS);
     await use(servers.direct.url, 'planted');
   });
 
-  test('a server that does not sync its log is refused', async () => {
+  test("rejects a server that doesn't sync its write-ahead log", async () => {
     const server = await startPostgres({ settings: { fsync: 'off' } });
     onTestFinished(() => server.stop());
     await expect(open(server.url)).rejects.toThrow('fsync');

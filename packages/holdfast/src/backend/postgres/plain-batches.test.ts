@@ -27,7 +27,7 @@ const release = (id: number): Operation => ({ type: 'release', id });
 describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   const { servers, sql, urlFor } = usePostgres();
 
-  test('a repeat gets the same results, although they were not stored', async () => {
+  test("a retried batch gets the same results, even though they weren't stored", async () => {
     const { pool, queries } = countingPool(servers.direct.url);
     await using backend = await open(pool);
     const session = await openSession(backend);
@@ -44,7 +44,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect(await session.repeat(...batch)).toEqual(results);
   });
 
-  test('with a default of repeatable read, a batch sees the lock request that it has waited for', async () => {
+  test('a batch sees the lock request that it waited for, even if the default isolation is repeatable read', async () => {
     await sql(`create role careful superuser login;
       alter role careful set default_transaction_isolation = 'repeatable read'`);
     await using one = await open(urlFor('careful'));
@@ -92,7 +92,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     }
   });
 
-  test('a follower that arrives before the commit of a batch sees its lock request', async () => {
+  test("a change stream that opens while a batch is uncommitted still sees the batch's lock request", async () => {
     await using backend = await open(servers.direct.url);
     const { id } = await openSession(backend);
     const batch = await connectPg(servers.direct.url);
@@ -107,7 +107,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   });
 
   test.each(ROUTES)(
-    'only a release that promotes nobody is acknowledged without the standby (%s)',
+    "only a release that doesn't hand the lock to a waiter is acknowledged without the standby (%s)",
     async (route) => {
       const settings = { synchronous_commit: 'off', client_min_messages: 'error' };
       await using server = await startPostgres({ settings });
@@ -138,7 +138,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   );
 
   test.each(['batch', 'renewal'])(
-    'releases that a crash has undone are repeated with the next %s',
+    'releases that a crash undid are sent again with the next %s',
     async (next) => {
       let server = await startPostgres({ settings: { wal_writer_delay: '10s' } });
       onTestFinished(() => server.stop());
@@ -149,7 +149,8 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
         (await server.psql(`select string_agg(name, '' order by name) from holdfast.lock_request`))
           .stdout;
       await session.apply(lockRequest(1, 'a'), lockRequest(2, 'b'), lockRequest(3, 'c'));
-      // These processes would write the log, so a kill could not undo anything.
+      // These background processes would flush the write-ahead log, leaving nothing for the crash
+      // to undo.
       const writers = await server.psql(`select pid from pg_stat_activity
       where backend_type in ('walwriter', 'background writer')`);
       const pids = writers.stdout.split('\n').map(Number);
@@ -180,7 +181,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     },
   );
 
-  test('30,000 names fit a small lock table, and their session can expire', {
+  test('a session with 30,000 names can be held and expired without overflowing a small lock table', {
     timeout: 120_000,
   }, async () => {
     await using server = await startPostgres({
@@ -196,7 +197,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect((await server.psql('select count(*) from holdfast.lock_request')).stdout).toBe('1');
   });
 
-  test('a wait that is logged does not read the other waiters', async () => {
+  test('logging a wait only reads the holder, not the other waiters', async () => {
     const client = await startClient(servers.direct.url);
     const { backend } = client;
     const read = backend.queues.bind(backend);

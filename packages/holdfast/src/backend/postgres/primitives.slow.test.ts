@@ -1,3 +1,5 @@
+/** Runs the primitives conformance suite on PostgreSQL. */
+
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { hasPostgres, ROUTES, usePostgres } from '#support/postgres-backend.ts';
 import { primitiveCases } from '../../../../../test/suites/primitives/cases.ts';
@@ -8,7 +10,7 @@ import { systemClock } from '../../base/node/system.ts';
 import type { Backend } from '../contract.ts';
 import { open } from './open.ts';
 
-/** Long enough that no session is lost on a busy machine. */
+/** This TTL is long enough that no session expires on a busy machine. */
 const TTL_MS = 3_000;
 /** These groups start a new epoch, so each of their cases gets its own schema. */
 const ALONE = /restored|epoch/;

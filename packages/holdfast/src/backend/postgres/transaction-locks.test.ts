@@ -23,7 +23,7 @@ import type { RequestOperation } from '../contract.ts';
 import { open } from './open.ts';
 
 const IDLE_MS = 600;
-/** The first takes the fast path, and the rest take the general path. */
+/** The first kind of request takes the fast path, and the others take the general path. */
 const KINDS: Readonly<Record<string, (name: string) => Partial<RequestOperation>>> = {
   exclusive: () => ({}),
   candidate: () => ({ value: 'me' }),
@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     });
 
     test.each(ROUTES)(
-      'neither it nor its repeat holds before the commit, and it does soon after (%s)',
+      'neither the request nor its retry is granted until the transaction commits (%s)',
       async (route) => {
         await using backend = await open(servers[route].url, { clock: clockWithoutTimeouts });
         const session = await openSession(backend);
@@ -115,7 +115,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
   });
 
   test.each(['leaves', 'leaves by the general path', 'expires'])(
-    'a waiter ahead that %s promotes nobody, and the next one starts after the commit',
+    'if the first waiter %s, the next waiter still waits for the commit',
     async (how) => {
       await using backend = await open(servers.direct.url);
       const ahead = await openSession(backend);
@@ -133,7 +133,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     },
   );
 
-  test('all readers that have waited start together, and no transaction overtakes them', async () => {
+  test('waiting readers all start together, and no transaction overtakes them', async () => {
     const { name, tx } = await hold();
     const lock = (await startWaiter()).readWriteLock(name);
     const readers = Promise.all([lock.acquire('read'), lock.acquire('read')]);
@@ -146,7 +146,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await within(readers, 'the grants');
   });
 
-  describe('and is paused within a statement', () => {
+  describe('and is paused in the middle of a statement', () => {
     const PAUSES: Readonly<Record<string, (tx: pg.Client) => void>> = {
       'before its last message': (tx) => {
         wireOf(tx).parse({ text: 'select 1' });
@@ -158,26 +158,32 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       },
     };
 
-    test.each(Object.keys(PAUSES))('%s, a waiter ends it after its limit', async (pause) => {
-      const client = await startClient(servers.direct.url);
-      const { name, tx } = await hold();
-      PAUSES[pause]!(tx);
-      const beganMs = systemClock.now();
-      await client.acquire(name, { waitTimeout: '5s' }).finally(() => wireOf(tx).stream.resume());
-      expect(systemClock.now() - beganMs).toBeGreaterThan(IDLE_MS);
-    });
+    test.each(Object.keys(PAUSES))(
+      '%s, a waiter terminates it after its idle timeout',
+      async (pause) => {
+        const client = await startClient(servers.direct.url);
+        const { name, tx } = await hold();
+        PAUSES[pause]!(tx);
+        const beganMs = systemClock.now();
+        await client.acquire(name, { waitTimeout: '5s' }).finally(() => wireOf(tx).stream.resume());
+        expect(systemClock.now() - beganMs).toBeGreaterThan(IDLE_MS);
+      },
+    );
 
-    test.each(['lock', 'semaphore'])('tries of a %s end it too', async (kind) => {
-      const client = await startClient(servers.direct.url);
-      const { name, tx } = await hold();
-      PAUSES['before its last message']!(tx);
-      const lock = kind === 'lock' ? client.createLock(name) : client.semaphore(name, 2);
-      expect(await lock.tryAcquire()).toBeUndefined();
-      await sleep(systemClock, IDLE_MS);
-      await eventually(async () => (await lock.tryAcquire()) !== undefined, 'the grant');
-    });
+    test.each(['lock', 'semaphore'])(
+      'non-waiting attempts by a %s also terminate it',
+      async (kind) => {
+        const client = await startClient(servers.direct.url);
+        const { name, tx } = await hold();
+        PAUSES['before its last message']!(tx);
+        const lock = kind === 'lock' ? client.createLock(name) : client.semaphore(name, 2);
+        expect(await lock.tryAcquire()).toBeUndefined();
+        await sleep(systemClock, IDLE_MS);
+        await eventually(async () => (await lock.tryAcquire()) !== undefined, 'the grant');
+      },
+    );
 
-    test('a waiter whose role may not end it waits on', async () => {
+    test("a waiter keeps waiting if its role isn't allowed to terminate the transaction", async () => {
       await sql(`create role weak login in role pg_read_all_stats; grant usage on schema holdfast to weak;
         grant all on all tables in schema holdfast to weak`);
       const { name, tx } = await hold();
@@ -219,7 +225,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     },
   };
 
-  test.each(Object.keys(WORKS))('and %s is not ended', async (work) => {
+  test.each(Object.keys(WORKS))("and %s isn't terminated", async (work) => {
     const { name, tx } = await hold();
     const waiting = (await startWaiter()).acquire(name);
     await WORKS[work]!(tx, 3 * IDLE_MS);
@@ -228,7 +234,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await waiting;
   });
 
-  test('is shown by inspect and in errors, and forceRelease ends it', async () => {
+  test('appears in `inspect` and in errors, and can be terminated with `forceRelease`', async () => {
     const { name, tx } = await hold();
     const client = await startClient(servers.direct.url);
     const holder = expect.stringContaining('web-1');
@@ -245,21 +251,24 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await expect(tx.query('commit')).rejects.toThrow();
   });
 
-  test.skipIf(!hasPooler)('is shown by who and ls, and break ends it', async () => {
-    const run = async (...args: string[]) =>
-      await runCommand(await loadProgram(args), [...args, '--url', servers.pooled.url]);
-    const { name } = await hold('shown/a');
-    expect((await run('lock', 'who', name)).out).toMatch(
-      /holds +- +\S+ +web-1 \(transaction, backend-\d+\)/,
-    );
-    const waiting = (await startWaiter()).acquire(name);
-    await expect.poll(() => statesOf(name)).toBe('waiting');
-    expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +web-1 +1\n/);
-    expect(await run('lock', 'break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
-    await within(waiting, 'the grant');
-  });
+  test.skipIf(!hasPooler)(
+    'appears in `who` and `ls`, and can be terminated with `break`',
+    async () => {
+      const run = async (...args: string[]) =>
+        await runCommand(await loadProgram(args), [...args, '--url', servers.pooled.url]);
+      const { name } = await hold('shown/a');
+      expect((await run('lock', 'who', name)).out).toMatch(
+        /holds +- +\S+ +web-1 \(transaction, backend-\d+\)/,
+      );
+      const waiting = (await startWaiter()).acquire(name);
+      await expect.poll(() => statesOf(name)).toBe('waiting');
+      expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +web-1 +1\n/);
+      expect(await run('lock', 'break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
+      await within(waiting, 'the grant');
+    },
+  );
 
-  test('is ended by the console, which spares a later transaction of the same backend', async () => {
+  test('can be terminated from the console, without affecting a later transaction on the same connection', async () => {
     const client = await startClient(servers.direct.url);
     const handle = consoleHandler(client, { path: '/', authorize: () => true, allowActions: true });
     const { name, tx, take } = await hold();

@@ -1,3 +1,5 @@
+/** Tests the Redis backend's costs, limits, and startup checks. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -32,7 +34,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
       server.command('ZCARD', '{holdfast}:index'),
     ]);
 
-  test('a long queue makes neither polls nor reports more expensive', async () => {
+  test("polls and wait reports don't get more expensive as the queue grows", async () => {
     await locks.acquire('a');
     const other = await join();
     await other.withLock('b', () => pause(500));
@@ -42,7 +44,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await other.close();
   });
 
-  test('a free cycle is two calls, and a release notifies only the next waiter', async () => {
+  test('an uncontended lock takes two calls, and a release notifies only the next waiter', async () => {
     const grant = await locks.acquire('a');
     await pause(500);
     expect(await count('evalsha', () => locks.withLock('b', () => {}))).toBe(2);
@@ -53,14 +55,14 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await Promise.all(others.map((other) => other.close()));
   });
 
-  test('a client that holds nothing is silent after one TTL', async () => {
+  test('a client without locks stops sending commands after one TTL', async () => {
     await using brief = await join(server.url, '1s');
     await brief.withLock('a', () => {});
     await pause(1_200);
     expect(await count('evalsha', () => pause(1_000))).toBe(0);
   });
 
-  test('a session with 5,000 locks is listed and ended in small steps, and leaves nothing', async () => {
+  test('a session with 5,000 locks is listed and cleaned up in small steps, leaving no keys behind', async () => {
     const before = await sizes();
     const [grant] = await times(5_000, (i) => locks.acquire(`seats/${i}`));
     const page = await locks.backend.queues({ prefix: 'seats/', limit: 4_999 });
@@ -74,7 +76,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     expect(await sizes()).toEqual(before);
   });
 
-  test('one release lets in more readers than one call can grant', async () => {
+  test('a release unblocks all waiting readers, even if that takes more than one call', async () => {
     await using readers = await join();
     const writer = await locks.acquire('a');
     const all = times(2_000, () => readers.readWriteLock('a').acquire('read'));
@@ -84,14 +86,14 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     expect(await count('evalsha', () => writer.release().then(() => all))).toBeGreaterThan(3);
   });
 
-  test('changes are forgotten after a minute, and a follower that has missed one reads anew', async () => {
+  test('changes are pruned after a minute, and a change stream that missed one reloads', async () => {
     const put = (key: string) => locks.transact((tx) => tx.put(key, 'yes'));
     const changes = locks.backend
       .followRecords('r/', AbortSignal.timeout(20_000))
       [Symbol.asyncIterator]();
     await changes.next();
     for (let i = 0; i < 50; i++) await put('r/old');
-    // The script adds `aheadMs` to the clock of Redis.
+    // The script adds `aheadMs` to the Redis server's clock.
     const skipMinute = `local meta = cmsgpack.unpack(redis.call('HGET', KEYS[1], 'meta'))
       meta.aheadMs = meta.aheadMs + 60001
       redis.call('HSET', KEYS[1], 'meta', cmsgpack.pack(meta))`;
@@ -106,7 +108,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await changes.return?.();
   });
 
-  test('a follower gets a consistent snapshot across several pages, even after falling behind', async () => {
+  test('a change stream gets a consistent snapshot across several pages, even after falling behind', async () => {
     const fill = (count: number) =>
       times(count / 100, (i) =>
         locks.transact((tx) => {
@@ -153,7 +155,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     ['HSET', '{own}:data', 'format', '0'],
     ['ZADD', '{own}:index', '1', 'x'],
   ] as const)(
-    'foreign data is refused and left alone: %s %s %s',
+    "rejects another program's data and leaves it unchanged: %s %s %s",
     async ([command, key, ...words]) => {
       await server.command(command, key, ...words);
       const before = await server.command('DUMP', key);
@@ -168,7 +170,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     },
   );
 
-  test('the rights that an error names are enough', async () => {
+  test('the ACL rules that the permission error suggests are sufficient', async () => {
     await server.command('ACL', 'SETUSER', 'app', 'on', '>secret', '+@connection');
     const url = `redis://app:secret@127.0.0.1:${server.port}`;
     const error = await join(url).catch((thrown) => thrown);
@@ -192,7 +194,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     ['-wait', 'WAIT'],
     // The wording depends on the version of Redis.
     ['resetkeys ~*:data', 'to access (one of the keys|a key)'],
-  ])('a user with %s is refused at once', async ([rules, missing]) => {
+  ])('a user with %s is rejected at once', async ([rules, missing]) => {
     const words = `app on >secret ~* &* +@all ${rules}`.split(' ');
     await server.command('ACL', 'SETUSER', ...words);
     const url = `redis://app:secret@127.0.0.1:${server.port}?prefix=shop&replicas=1`;
@@ -217,7 +219,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
   });
 
   test.for(['prefix=a}b', 'replicas=-1', 'acceptLoss=yes', 'backendId='])(
-    '%s is refused',
+    '%s is rejected',
     async (query) => {
       await expect(connect(`${server.url}?${query}`)).rejects.toMatchObject({
         code: 'invalid-argument',

@@ -1,3 +1,5 @@
+/** Runs the backend conformance suite on Redis, with and without the fast path. */
+
 import { randomUUID } from 'node:crypto';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
@@ -16,7 +18,7 @@ import { open, parseSettings } from './open.ts';
 const LAZY = { lazyConnect: true };
 const SETUPS = [
   {
-    name: 'Redis without the short path',
+    name: 'Redis without the fast path',
     program: 'redis',
     isCluster: false,
     hasShortPath: false,
@@ -48,7 +50,10 @@ const SETUPS = [
 const close = (backends: readonly Backend[]) =>
   Promise.all(backends.map((backend) => backend.close()));
 
-/** Only the fast path reads the last-token argument, and it falls through if that's too high. */
+/**
+ * Only the fast path reads the last-token argument. If that's too high, the script falls back to
+ * the general path.
+ */
 const SEEN_TOKEN_AT = 8;
 
 const openWithoutShortPath: typeof open = async (target, options) => {
@@ -126,12 +131,12 @@ for (const { name, program, isCluster, hasShortPath, client } of SETUPS) {
         };
       },
     });
-    describe(`${name} keeps the backend contract`, () => {
-      // A server is full for all its prefixes, so those cases run alone.
+    describe(`${name} satisfies the backend contract`, () => {
+      // Filling a server affects every key prefix on it, so the cases that do that run alone.
       for (const { name, run } of suite)
         (name.startsWith('a full store') ? it : it.concurrent)(name, run);
     });
-    it(`${name}: the suite has taken the paths that it was meant to`, async ({ annotate }) => {
+    it(`${name}: the suite used the fast path only where it was meant to`, async ({ annotate }) => {
       const { short, general } = await countPaths(...nodes);
       await annotate(`${short} short calls, ${general} general calls`);
       if (hasShortPath) expect(short - openings).toBeGreaterThan(25);

@@ -58,7 +58,7 @@ async function setUp({ onTestFinished }: TestContext, driver: keyof typeof DRIVE
 }
 
 describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis', () => {
-  test('the main one survives when Redis refuses the subscriber', async (context) => {
+  test('the main connection survives when Redis rejects the subscriber connection', async (context) => {
     const { admin, database, countConnections } = await setUp(context);
     await database.call('status', {});
     await admin.config('SET', 'maxclients', 2);
@@ -70,14 +70,14 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     await database.listen();
   });
 
-  test('the subscriber does not take the last connection of the server', async (context) => {
+  test("the subscriber doesn't take the server's last available connection", async (context) => {
     const { admin, database } = await setUp(context);
     await admin.config('SET', 'maxclients', 2);
     await expect(database.listen()).rejects.toMatchObject({ code: 'unavailable' });
     await database.call('status', {});
   });
 
-  test('a client that never becomes ready is given up', async (context) => {
+  test('connecting times out if a client never becomes ready', async (context) => {
     const mute = createServer((socket) => socket.resume()).listen(0, '127.0.0.1');
     await once(mute, 'listening');
     const client = new IoRedis((mute.address() as AddressInfo).port, '127.0.0.1');
@@ -91,7 +91,7 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     await expect(connecting).rejects.toThrow("wasn't ready after");
   }, 5_000);
 
-  test('each survives the end of the other', async (context) => {
+  test('each connection survives when the other one is killed', async (context) => {
     const { admin, database, subscribe, countConnections } = await setUp(context);
     await Promise.all([database.call('status', {}), database.listen()]);
     const [subscription, before] = [subscribe(), await countConnections()];
@@ -108,7 +108,7 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
   });
 
   test.for(['ioredis', 'node-redis'] as const)(
-    'both are kept while a stream needs them, and replaced when they stop responding: %s',
+    'both connections stay open while a stream needs them, and are replaced if they stop responding: %s',
     async (driver, context) => {
       const { proxy, database, subscribe, passSeconds, countPings } = await setUp(context, driver);
       const listening = database.listen();
@@ -125,7 +125,7 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     },
   );
 
-  test('both end without a ping when no stream needs them', async (context) => {
+  test('both connections close without a ping when no stream needs them', async (context) => {
     const { database, passSeconds, countPings, countOpen } = await setUp(context);
     await Promise.all([database.call('status', {}), database.listen()]);
     await passSeconds(10);
@@ -133,20 +133,20 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     expect(await countPings()).toBe(0);
   });
 
-  test('neither is trusted after the process was frozen', async (context) => {
+  test('neither connection is reused after the process was frozen', async (context) => {
     const { proxy, clock, database, subscribe } = await setUp(context);
     const listening = database.listen();
     await Promise.all([database.call('status', {}), listening]);
     subscribe();
     proxy.silence();
-    // The time has passed, and no timer has fired yet.
+    // Move the clock forward without firing any timers, as if the process had been frozen.
     clock.now = () => 25_000;
     expect(database.listen()).not.toBe(listening);
     await database.listen();
     await database.call('status', {}, { signal: AbortSignal.timeout(5_000) });
   });
 
-  test('the subscriber follows the main one to another server', async (context) => {
+  test('the subscriber follows the main connection to another server', async (context) => {
     const { proxy, admin, database } = await setUp(context);
     await using next = await startRedis();
     await Promise.all([database.call('status', {}), database.listen()]);

@@ -1,3 +1,5 @@
+/** Tests that tokens keep increasing and holders stop in time when Redis loses data. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, type TestContext, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -87,7 +89,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
   );
 
   test.for(Object.keys(LOSSES).slice(0, -1))(
-    'a process that knows nothing notices %s, unless Redis is empty',
+    'a newly started process detects %s, unless Redis is empty',
     async (loss, context) => {
       const world = await setUp(context);
       const first = await world.join();
@@ -106,20 +108,23 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     ['a new process', 'a snapshot'],
     ['an idle process', 'a snapshot'],
     ['an idle process', 'nothing'],
-  ])('%s finds no pause long after a restart from %s', async ([process, source], context) => {
-    const { server, keep, join } = await setUp(context);
-    const idle = await join({ ttl: '1s' });
-    const token = await idle.withLock('a', (grant) => grant.token);
-    await pause(1_500);
-    if (source === 'a snapshot') await server.command('SAVE');
-    keep(await server.kill().then(server.restart));
-    await pause(2_100);
-    const locks = process === 'a new process' ? await join() : idle;
-    expect((await locks.tryAcquire('a'))?.token).toBeGreaterThan(token);
-  });
+  ])(
+    '%s gets a lock right away if Redis restarted from %s more than a TTL ago',
+    async ([process, source], context) => {
+      const { server, keep, join } = await setUp(context);
+      const idle = await join({ ttl: '1s' });
+      const token = await idle.withLock('a', (grant) => grant.token);
+      await pause(1_500);
+      if (source === 'a snapshot') await server.command('SAVE');
+      keep(await server.kill().then(server.restart));
+      await pause(2_100);
+      const locks = process === 'a new process' ? await join() : idle;
+      expect((await locks.tryAcquire('a'))?.token).toBeGreaterThan(token);
+    },
+  );
 
   test.for(['a flush', 'a failover to a lagging replica', 'a switch to an empty server'])(
-    'the pause after %s does not count from the start of the server',
+    "the pause in granting locks after %s isn't measured from the server's start time",
     async (loss, context) => {
       const world = await setUp(context);
       const locks = await world.join();
@@ -136,7 +141,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     },
   );
 
-  test('after a restart, the end of an older session frees its locks at once', async (context) => {
+  test('after a restart, ending a session from the previous epoch frees its locks immediately', async (context) => {
     const { server, keep, join } = await setUp(context);
     const { backend } = await join();
     const by = { holder: 'test', host: 'test', pid: 1 };
@@ -163,7 +168,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     expect(await countHeld()).toBe(0);
   });
 
-  test('the pause is the TTL of the forgotten holder, not that of the next one', async (context) => {
+  test("after data loss, grants pause for the lost holder's TTL, not the next holder's", async (context) => {
     const { server, join } = await setUp(context);
     await (await join({ ttl: '30s' })).acquire('a');
     const brief = await join();
@@ -173,7 +178,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     });
   });
 
-  test('clients carry raised tokens and a new name across a flush', async (context) => {
+  test('a connected client preserves advanced tokens and a new backend ID across a flush', async (context) => {
     const { server, join } = await setUp(context);
     const { backend } = await join();
     const { epoch, lastToken } = await backend.status();
@@ -184,7 +189,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     await join({}, '?backendId=shop');
   });
 
-  test('the first replica and a flush of the scripts end no lock', async (context) => {
+  test('locks survive adding the first replica and flushing the script cache', async (context) => {
     const { server, keep, join } = await setUp(context);
     const locks = await join({ ttl: '30s' });
     const { sessionId } = await locks.acquire('a');
@@ -193,7 +198,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     await locks.backend.renew(sessionId);
   });
 
-  test('with `replicas`, a primary that is cut off loses its holders and grants nothing', async (context) => {
+  test('with `replicas`, an isolated primary stops renewing and granting locks', async (context) => {
     const { server, keep, join } = await setUp(context);
     const replica = keep(await startReplica(server));
     const [careful, control] = [await join({}, '?replicas=1'), await join()];
@@ -206,7 +211,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     await careful.acquire('a', { waitTimeout: '10s' });
   });
 
-  test('primitives that need durability are refused unless the user accepts loss', async (context) => {
+  test('primitives that need durability are rejected unless the user opts in to data loss', async (context) => {
     const { join } = await setUp(context);
     const locks = await join();
     for (const primitive of ['unique', 'counter', 'stock', 'cell'] as const)

@@ -51,7 +51,7 @@ async function countRefusals(server: Redis): Promise<number> {
   return entries.reduce((sum, [, count]) => sum + count, 0);
 }
 
-test('a client or URL for HTTP is refused by name', async () => {
+test('rejects an HTTP-based client or URL with an error that names it', async () => {
   const client = { eval() {}, evalsha() {} } as never;
   const text = /@upstash\/redis.*rediss:/;
   await expect(connect(client)).rejects.toMatchObject(refused(text));
@@ -62,7 +62,7 @@ test('a client or URL for HTTP is refused by name', async () => {
 
 describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
   test.for(SERVERS.filter(({ refusal }) => !refusal))(
-    '$name: locks, guard, redlock and doctor work',
+    '$name: locks, the guard, redlock, and doctor all work',
     async ({ name, start }) => {
       await using server = await start();
       const warnings: string[] = [];
@@ -94,7 +94,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
   );
 
   test.for(SERVERS.filter(({ refusal }) => refusal))(
-    '$name: opening fails with the remedy',
+    '$name: opening fails with an error that suggests a fix',
     async ({ refusal, start }) => {
       await using server = await start();
       const [client, error] = [createClient(server.url), refused(refusal!)];
@@ -104,12 +104,12 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     },
   );
 
-  test('scripts without cmsgpack are refused', async () => {
+  test('scripts without cmsgpack are rejected', async () => {
     await using server = await startRestricted({ prelude: 'local cmsgpack' });
     await expect(connect(server.url)).rejects.toMatchObject(refused(/cmsgpack.*Valkey/));
   });
 
-  test('clients with and without INFO share one epoch and the short path, and add nothing to the ACL log', async () => {
+  test('clients with and without INFO share an epoch and the fast path, and add nothing to the ACL log', async () => {
     await using server = await startRedis(TWO_USERS);
     await using limited = await connect(limitedUrl(server));
     const { epoch } = await limited.backend.status();
@@ -122,7 +122,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     expect((await full.backend.status()).epoch).toBe(epoch);
   });
 
-  test('a client without INFO hides no restart from one that has it', async () => {
+  test('a client with INFO detects a restart even if a client without INFO connected first', async () => {
     await using server = await startRedis({ ...TWO_USERS, appendFsync: 'always' });
     const readEpoch = async (url: string) => {
       await using backend = await open(url);
@@ -154,7 +154,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     expect(await server.command('INFO', 'commandstats')).toContain('_info:calls=5,');
   });
 
-  test('clients with default settings warn once for their process', async () => {
+  test('clients with default settings warn once per process', async () => {
     await using server = await startRedis(TWO_USERS);
     const program = `import { connect } from 'holdfast';
       for (const _ of [1, 2]) await connect('${limitedUrl(server)}');`;
@@ -163,7 +163,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     expect(stderr.match(/HOLDFAST_REDIS_INFO.*two holders/g)).toHaveLength(1);
   });
 
-  test('a process warns once where there is no log: of a lost right, in redlock, and in the guard', async () => {
+  test("without a logger, the backend, redlock, and the guard each warn once that INFO isn't allowed", async () => {
     await using server = await startRedis();
     const program = `
       import { Redis } from 'ioredis';
@@ -190,7 +190,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
   });
 
   test.for([{ ...lockRequest('b'), id: 2 }, { type: 'release', id: 1 } as const])(
-    'a session whose $type was lost unnoticed cannot be renewed',
+    "a session can't be renewed after its $type was silently lost",
     async (operation) => {
       await using server = await startRedis(TWO_USERS);
       await using backend = await open(limitedUrl(server));
@@ -200,7 +200,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       await server.command('SAVE');
       await backend.apply({ session, number: 2, operations: [operation] });
       await using _restarted = await server.kill().then(server.restart);
-      // The token of a new process hides that Redis is behind.
+      // A new client issues a higher token, which hides the fact that Redis has lost data.
       await using rival = await connect(limitedUrl(server));
       expect(await rival.tryAcquire('b')).toBeDefined();
       await backend.renew(control.id);
@@ -208,7 +208,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     },
   );
 
-  test('without INFO, a primary that has become a replica grants and renews nothing', async () => {
+  test('without INFO, a primary that has become a replica stops granting and renewing locks', async () => {
     await using server = await startRedis(TWO_USERS);
     await using backend = await open(limitedUrl(server));
     const { id: session } = await backend.open(SESSION);

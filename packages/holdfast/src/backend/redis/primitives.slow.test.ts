@@ -1,3 +1,5 @@
+/** Runs the primitives conformance suite on Redis. */
+
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
@@ -8,7 +10,7 @@ import type { Fixture } from '../../../../../test/suites/primitives/world.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { open } from './open.ts';
 
-/** Long enough that no session is lost on a busy machine. */
+/** This TTL is long enough that no session expires on a busy machine. */
 const TTL_MS = 3_000;
 
 const PROGRAMS = ['redis', 'valkey'] as const;

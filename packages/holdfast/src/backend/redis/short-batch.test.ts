@@ -1,3 +1,5 @@
+/** Tests the fast path that the Redis backend takes for simple batches. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -28,7 +30,7 @@ async function join(backend: Backend, ttlMs = 60_000) {
   return { id, sent, send };
 }
 
-describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
+describe.skipIf(!installed('redis-server'))('the fast path on Redis', () => {
   let server: Redis;
   let backend: Backend;
   beforeEach(async () => {
@@ -102,7 +104,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     },
   );
 
-  test('a session that has expired can request nothing, and its short lock requests end', async () => {
+  test("an expired session can't request locks, and loses the ones it got on the fast path", async () => {
     const [other, brief] = [await join(backend), await join(backend, 80)];
     await brief.send(lockRequest(1, 'a'));
     await pause(85);
@@ -110,7 +112,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     expect(await other.send(lockRequest(1, 'a'))).toMatchObject([{ type: 'requested' }]);
   });
 
-  test('a follower learns of the release of a short lock request, and of the next lock request', async () => {
+  test('a change stream sees the release of a fast-path lock, and the next lock request', async () => {
     const { send } = await join(backend);
     await send(lockRequest(1, 'a'));
     const holders = backend.followHolders('a', AbortSignal.timeout(2_000))[Symbol.asyncIterator]();
@@ -130,7 +132,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     expect((await backend.status()).epoch).not.toBe(before.epoch);
   });
 
-  test('such an index is not taken for foreign data when the other key is deleted too', async () => {
+  test("an index that the fast path recreated isn't mistaken for another program's data", async () => {
     const { send } = await join(backend);
     const before = await backend.status();
     await server.command('DEL', '{holdfast}:index');
@@ -139,7 +141,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     expect((await backend.status()).epoch).not.toBe(before.epoch);
   });
 
-  test('a promotion that closes no connection is noticed by the next batch', async () => {
+  test("the next batch detects a replica's promotion, even if no connection was closed", async () => {
     await server.command('CONFIG', 'RESETSTAT');
     const { send } = await join(backend);
     await send(lockRequest(2, 'b'));
@@ -156,7 +158,7 @@ describe.skipIf(!installed('redis-server'))('the short path on Redis', () => {
     await expect(send(lockRequest(1, 'a'))).rejects.toMatchObject({ code: 'unavailable' });
   });
 
-  test('a full Redis refuses a lock request, and releases a short one', async () => {
+  test('a full Redis rejects new lock requests, but still releases a fast-path lock', async () => {
     const { send } = await join(backend);
     await send(lockRequest(1, 'a'));
     await server.command('CONFIG', 'SET', 'maxmemory', 1);

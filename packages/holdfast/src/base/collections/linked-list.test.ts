@@ -1,8 +1,10 @@
+/** Compares the linked list with a Set. */
+
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { type Link, LinkedList } from './linked-list.ts';
 
-it('keeps the values of a Set in the same order', async () => {
+it('a linked list keeps its values in the same order as a Set', async () => {
   await fc.assert(
     fc.property(fc.array(fc.option(fc.nat())), (steps) => {
       const [list, model, links] = [

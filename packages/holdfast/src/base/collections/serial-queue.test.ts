@@ -1,8 +1,10 @@
+/** Tests the queue that runs tasks one at a time. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { SerialQueue } from './serial-queue.ts';
 
-test('work waits for the work before it, and runs although that fails', async () => {
+test('a queued task waits for the previous task, and runs even if that one fails', async () => {
   const queue = new SerialQueue();
   const blocker = Promise.withResolvers<void>();
   const work = vi.fn(async () => 'done');

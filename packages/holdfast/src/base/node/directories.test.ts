@@ -1,3 +1,5 @@
+/** Tests converting file URLs to paths, and creating directories. */
+
 import { existsSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,16 +18,19 @@ afterEach(() => {
   rmSync(root, { recursive: true, force: true });
 });
 
-describe('the path of', () => {
-  it.each(['/my dir/locks', '/100%/a#b?c', '/ä/%20'])('the URL of %s is that path', (path) => {
-    const url = pathToFileURL(path);
-    expect([toPath(url), toPath(url.href), toPath(path), toPath(`file:${path}`)]).toEqual(
-      Array(4).fill(path),
-    );
-  });
+describe('converting a URL to a path', () => {
+  it.each(['/my dir/locks', '/100%/a#b?c', '/ä/%20'])(
+    'converts the file URL of %s back to that path',
+    (path) => {
+      const url = pathToFileURL(path);
+      expect([toPath(url), toPath(url.href), toPath(path), toPath(`file:${path}`)]).toEqual(
+        Array(4).fill(path),
+      );
+    },
+  );
 
   it.each(['file:///a#b', 'file:///a?b', 'file://host/a', 'file:///100%', 'http://host/a'])(
-    'the URL %s is unknown',
+    "doesn't recognize the URL %s",
     (url) => expect(() => toPath(url.startsWith('http') ? new URL(url) : url)).toThrow(),
   );
 });
@@ -55,9 +60,12 @@ describe('a directory', () => {
     expect(readdirSync(root)).toHaveLength(1_000);
   });
 
-  it.runIf(existsSync('/proc/self'))('is refused where the system makes none', () => {
-    expect(() => makeDirectory('/proc/none/here')).toThrow(
-      expect.objectContaining({ code: 'ENOENT' }),
-    );
-  });
+  it.runIf(existsSync('/proc/self'))(
+    "fails with an error where the system doesn't allow creating one",
+    () => {
+      expect(() => makeDirectory('/proc/none/here')).toThrow(
+        expect.objectContaining({ code: 'ENOENT' }),
+      );
+    },
+  );
 });

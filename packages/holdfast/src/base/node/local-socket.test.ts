@@ -1,3 +1,5 @@
+/** Tests the sockets that processes use to show that they're alive. */
+
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -14,7 +16,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 describe('a local socket', () => {
-  test('is alive while it listens, and leaves nothing behind', async () => {
+  test("counts as alive while it's listening, and leaves no file behind", async () => {
     expect(await probeSocket(directory, 'a.sock')).toBe('missing');
     const socket = await listenIn(directory, 'a.sock');
     expect(await probeSocket(directory, 'a.sock')).toBe('alive');
@@ -28,7 +30,7 @@ describe('a local socket', () => {
     expect(await probeSocket(directory, 'b.sock')).toBe('refused');
   });
 
-  test('works in a directory whose path is longer than a socket allows', async () => {
+  test('works in a directory whose path exceeds the length limit for sockets', async () => {
     const deep = join(directory, 'x'.repeat(100), 'y'.repeat(100));
     mkdirSync(deep, { recursive: true });
     const socket = await listenIn(deep, 'c.sock');
@@ -38,7 +40,7 @@ describe('a local socket', () => {
   });
 
   test.runIf(process.platform === 'linux')(
-    'is removed only when it is dead, for any length of its path',
+    'is only removed once its process is dead, however long its path is',
     async () => {
       for (let length = 90; length <= 120; length++) {
         const deep = join(directory, 'x').padEnd(length, 'x');

@@ -1,3 +1,5 @@
+/** Tests the lock that processes on one machine share through a directory. */
+
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -24,7 +26,9 @@ const { setImmediate: turn, setTimeout: pause } = await import('node:timers/prom
 const { ProcessLock } = await import(${JSON.stringify(bundled('packages/holdfast/src/base/node/process-lock.ts'))});
 const [, directory, at, other] = process.argv;
 `;
-/** Adds one to a number in a file, again and again, and lets other work run between read and write. */
+/**
+ * A program that repeatedly increments a number in a file, and yields between each read and write.
+ */
 const COUNT = `${HEAD}
 const file = directory + '/count';
 const lock = at === 'locked' ? new ProcessLock(directory) : { run: (work) => work() };
@@ -40,7 +44,10 @@ for (let i = 0; i < 80; i++) {
   await turn();
 }
 `;
-/** Takes the lock once, and sends itself a signal at a step. Says when it holds the lock. */
+/**
+ * A program that takes the lock once, sends itself a signal at the given step, and reports when it
+ * holds the lock.
+ */
 const SIGNAL = `${HEAD}
 let sent = 0;
 const onStep = (step) => step === at && sent++ === 0 && process.kill(process.pid, other);
@@ -90,12 +97,12 @@ async function count(how: string, prefix: readonly string[] = []): Promise<numbe
 describe('a lock between processes', () => {
   test('prevents the lost updates that four processes cause without it', async () => {
     expect(await count('locked')).toBe(320);
-    // Processes that write at the same time can also leave a larger number.
+    // Concurrent writes can also corrupt the file so that the number ends up too large.
     expect(await count('free')).not.toBe(320);
   }, 60_000);
 
   test.skipIf(process.getuid?.() !== 0)(
-    'excludes processes of several containers',
+    'is exclusive across processes in different containers',
     async () => {
       expect(await count('locked', ['unshare', '--net', '--pid', '--fork', '--mount-proc'])).toBe(
         320,
@@ -104,7 +111,7 @@ describe('a lock between processes', () => {
     60_000,
   );
 
-  test('is free at once when its process is killed, at whatever step, and cleaned up', async () => {
+  test('is freed and cleaned up immediately when its process is killed at any step', async () => {
     const steps: LockStep[] = ['listening', 'linked', 'verified', 'held', 'released'];
     for (const step of steps) {
       const [, signal] = await run(SIGNAL, [step, 'SIGKILL']).ended;
@@ -116,7 +123,7 @@ describe('a lock between processes', () => {
     }
   }, 60_000);
 
-  test('is waited for while the process that holds it is stopped', async () => {
+  test("stays held while the holder's process is stopped", async () => {
     for (const step of ['linked', 'verified', 'held']) {
       const { child, ended } = run(SIGNAL, [step, 'SIGSTOP']);
       await isStopped(child);
@@ -131,7 +138,7 @@ describe('a lock between processes', () => {
     }
   }, 60_000);
 
-  test('is not taken by a process that continues where the lock was free long ago', async () => {
+  test("can't be taken by a resumed process that saw it free long ago", async () => {
     const first = new ProcessLock(directory);
     await first.run(() => {});
     await first.close();
@@ -162,7 +169,7 @@ describe('a lock between processes', () => {
     expect(Math.min(turns.a, turns.b)).toBeGreaterThan(30);
   });
 
-  test('is released by a loop that never waits for anything else', async () => {
+  test('reaches a waiter even if its holder keeps retaking it in a tight loop', async () => {
     const [busy, other] = [new ProcessLock(directory), new ProcessLock(directory)];
     let isDone = false;
     await busy.run(() => {});
@@ -185,33 +192,33 @@ describe('a lock between processes', () => {
     }
   }, 20_000);
 
-  test('is free before its caller continues, which may compute for a long time', async () => {
+  test('is released before its caller resumes, in case the caller blocks the event loop', async () => {
     const file = join(directory, 'taken');
     const taken = (): boolean => existsSync(file);
     const take = `${HEAD}
       writeFileSync(at + '-wanted', '');
       await new ProcessLock(directory).run(() => writeFileSync(at, ''));`;
     const lock = new ProcessLock(directory);
-    // The other process asks while this one holds the lock.
+    // The other process requests the lock while this process holds it.
     const { ended } = await lock.run(async () => {
       const other = run(take, [file]);
       while (!existsSync(`${file}-wanted`)) await pause(10);
       await pause(100);
       return other;
     });
-    // Blocks the event loop.
+    // Busy-wait, so that the event loop stays blocked.
     const endMs = Date.now() + 10_000;
     while (!taken() && Date.now() < endMs);
     expect(taken()).toBe(true);
     await ended;
-    // The other process asks afterward.
+    // This time, the other process requests the lock after it was released.
     await lock.run(() => rmSync(file));
     const args = ['--input-type=module', '--eval', take, directory, file];
     spawnSync(process.execPath, args, { timeout: 10_000 });
     expect(taken()).toBe(true);
   }, 60_000);
 
-  test('leaves no pile of files after many starts', async () => {
+  test("doesn't accumulate files after many restarts", async () => {
     for (let i = 0; i < 100; i++) {
       const lock = new ProcessLock(directory);
       await lock.run(() => {});
@@ -220,7 +227,7 @@ describe('a lock between processes', () => {
     expect(lockFiles().length).toBeLessThan(5);
   }, 60_000);
 
-  test('works in a copy without sockets, but not where the socket of a holder was deleted', async () => {
+  test("works in a copied directory without sockets, but fails if a live holder's socket is deleted", async () => {
     const lock = new ProcessLock(directory);
     const copy = mkdtempSync(join(tmpdir(), 'holdfast-process-lock-'));
     await lock.run(async () => {

@@ -42,7 +42,7 @@ async function doctor(...args: string[]): Promise<{ code: number; findings: Find
 const find = (findings: readonly Finding[], check: string): Finding | undefined =>
   findings.findLast((finding) => finding.check === check);
 
-test('the doctor and the metrics name a failing schedule in a namespace', async () => {
+test('doctor and the metrics report a failing schedule in a namespace', async () => {
   const url = join(home, 'locks');
   await using locks = await connect(url, { namespace: 'shop/', log: () => {} });
   const registry = new Registry();
@@ -79,7 +79,7 @@ test.skipIf(!installed(...postgresCommands))(
   },
 );
 
-test('after a restore without a new epoch, the advice is to begin one', () => {
+test("doctor recommends starting a new epoch after a restore that didn't start one", () => {
   const [known, backendId] = [[{ token: 9, backendId: 'a' }], 'a'];
   expect(compareWithGuard('x', known, { token: 10, backendId }).state).toBe('ok');
   expect(compareWithGuard('x', known, { token: 9, backendId })).toMatchObject({
@@ -88,13 +88,13 @@ test('after a restore without a new epoch, the advice is to begin one', () => {
   });
 });
 
-test('a missing store is a fault', async () => {
+test('doctor reports a missing store as a fault', async () => {
   const { code, findings } = await doctor('--url', join(home, 'missing'));
   expect(find(findings, 'locks')).toMatchObject({ state: 'fault' });
   expect(code).toBe(EXIT.unavailable);
 });
 
-test('clocks, disks and file systems get advice when they are unsuitable', () => {
+test('doctor gives advice about unsuitable clocks, disks, and file systems', () => {
   const clock = { beforeMs: 100_000, afterMs: 100_500 };
   expect(checkClock({ ...clock, serverMs: 101_000 }).state).toBe('ok');
   expect(checkClock({ ...clock, serverMs: 99_000, precisionMs: 1_000 }).state).toBe('ok');
@@ -109,23 +109,26 @@ test('clocks, disks and file systems get advice when they are unsuitable', () =>
   expect(checkFileSystem('/x', 0xef53).state).toBe('ok');
 });
 
-test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognized', async () => {
-  const server = await startPostgres();
-  const bouncer = await startPgBouncer(server);
-  try {
-    await (await connect(server.url)).close();
-    const states: unknown[] = [];
-    for (const { url } of [server, bouncer]) {
-      const { findings } = await doctor('--url', url);
-      expect(find(findings, 'clock')?.state).toBe('ok');
-      states.push(find(findings, 'pooler')?.state);
+test.skipIf(!installed(...postgresCommands, 'pgbouncer'))(
+  'doctor detects a connection pooler',
+  async () => {
+    const server = await startPostgres();
+    const bouncer = await startPgBouncer(server);
+    try {
+      await (await connect(server.url)).close();
+      const states: unknown[] = [];
+      for (const { url } of [server, bouncer]) {
+        const { findings } = await doctor('--url', url);
+        expect(find(findings, 'clock')?.state).toBe('ok');
+        states.push(find(findings, 'pooler')?.state);
+      }
+      expect(states).toEqual(['ok', 'warning']);
+    } finally {
+      await bouncer.stop();
+      await server.stop();
     }
-    expect(states).toEqual(['ok', 'warning']);
-  } finally {
-    await bouncer.stop();
-    await server.stop();
-  }
-});
+  },
+);
 
 test.skipIf(!installed(...postgresCommands))(
   'a connection that breaks during the checks fails them without crashing the process',
@@ -148,7 +151,7 @@ test.skipIf(!installed(...postgresCommands))(
   },
 );
 
-test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
+test('doctor allows two seconds of clock skew, and requires 1 GiB of free disk space', () => {
   const clock = { beforeMs: 100_000, afterMs: 100_500, precisionMs: 1_000 };
   const states = [96_999, 97_000, 102_500, 102_501].map(
     (serverMs) => checkClock({ ...clock, serverMs }).state,
@@ -158,12 +161,12 @@ test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
   expect(checkDisk('/x', 2 ** 30 - 1).state).toBe('warning');
 });
 
-test('without --json the advice follows the table', async () => {
+test('without --json, doctor prints its advice after the table', async () => {
   const { out } = await runCommand(command, ['--url', join(home, 'missing')]);
   expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: Locks can't be .*\n$/);
 });
 
-test('a token without a backend ID is compared with those of any store', () => {
+test("doctor compares a guard's token with the backend's unless their backend IDs are known to differ", () => {
   const fresh = { token: 5, backendId: 'a' };
   expect(compareWithGuard('x', [{ token: 9 }], fresh).state).toBe('fault');
   expect(compareWithGuard('x', [{ token: 9, backendId: 'b' }], { token: 5 }).state).toBe('fault');

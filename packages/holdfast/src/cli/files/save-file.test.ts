@@ -1,3 +1,5 @@
+/** Tests that the CLI replaces files atomically and durably. */
+
 import { spawnSync } from 'node:child_process';
 import {
   mkdtempSync,
@@ -22,9 +24,10 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
-test('a file that is cut off by a full disk does not replace the former one', () => {
+test("a write that's cut short by a full disk doesn't replace the existing file", () => {
   writeFileSync(target, 'former');
-  // With this limit a write of 20 KiB writes 16 KiB, like one that takes the last space of a disk.
+  // With this file size limit, a 20 KiB write stops after 16 KiB, as it would if the disk filled
+  // up.
   const program = `import { saveFile } from ${JSON.stringify(bundled('packages/holdfast/src/cli/files/save-file.ts'))};
     await saveFile(${JSON.stringify(target)}, [new Uint8Array(20_480)]);`;
   const limited = 'trap "" XFSZ; ulimit -f 16; exec "$0" --input-type=module -e "$1"';
@@ -35,7 +38,7 @@ test('a file that is cut off by a full disk does not replace the former one', ()
 });
 
 test.skipIf(!installed('strace'))(
-  'a file is synced before its rename, and its directory after it',
+  'syncs a file before renaming it, and syncs its directory afterward',
   () => {
     const program = `import { saveFile } from ${JSON.stringify(bundled('packages/holdfast/src/cli/files/save-file.ts'))};
     await saveFile(${JSON.stringify(target)}, [new Uint8Array(1)]);`;

@@ -8,7 +8,7 @@ test.each<[CertificateFiles, string]>([
   [{ cert: 'witness.pem' }, 'pass both --cert and --key'],
   // This is what an unset shell variable looks like.
   [{ cert: '', key: '' }, "Couldn't read"],
-])('rejects %j', (files, message) => {
+])('rejects the TLS options %j', (files, message) => {
   expect(() => tlsFrom(files)).toThrow(message);
 });
 

@@ -1,3 +1,5 @@
+/** Tests opening, writing to, and closing the devices behind a stream guard. */
+
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -25,27 +27,24 @@ beforeEach(() => {
   return () => rmSync(options.directory, { recursive: true });
 });
 
-test.skipIf(isWindows)(
-  'a device is opened only after the earlier guard has closed it',
-  async () => {
-    const events: string[] = [];
-    const first = await openDevice('/dev/null', options);
-    const second = openDevice('/dev/null', options).finally(() => events.push('opened'));
-    await pause(100);
-    events.push('closing');
-    await first.close();
-    await (await second).close();
-    expect(events).toEqual(['closing', 'opened']);
-  },
-);
+test.skipIf(isWindows)("a device isn't opened until the previous guard has closed it", async () => {
+  const events: string[] = [];
+  const first = await openDevice('/dev/null', options);
+  const second = openDevice('/dev/null', options).finally(() => events.push('opened'));
+  await pause(100);
+  events.push('closing');
+  await first.close();
+  await (await second).close();
+  expect(events).toEqual(['closing', 'opened']);
+});
 
-test('only character devices are opened', async () => {
+test("refuses to open a path that isn't a character device", async () => {
   const path = join(options.directory, 'file');
   writeFileSync(path, '');
   await expect(openDevice(path, options)).rejects.toThrow('is not a character device');
 });
 
-test('a device in the network that sends a status gets all bytes that were written before the close', async () => {
+test('a network device gets every byte written before the close, even if it sends a status meanwhile', async () => {
   await using server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const accepted = once(server, 'connection');
@@ -64,7 +63,7 @@ test('a device in the network that sends a status gets all bytes that were writt
   expect(received).toBe(1_000_000);
 });
 
-test.skipIf(isWindows)('a close cuts no frame', async () => {
+test.skipIf(isWindows)('closing a device never cuts a frame short', async () => {
   const path = join(options.directory, 'fifo');
   execFileSync('mkfifo', [path]);
   const stream = new CharacterDevice(
@@ -76,7 +75,7 @@ test.skipIf(isWindows)('a close cuts no frame', async () => {
   stream.on('error', () => {});
   const frames = `${'a'.repeat(998)}\n`.repeat(5_000);
   stream.write(frames);
-  // The FIFO becomes full in the middle of a frame.
+  // Wait for the FIFO to fill up in the middle of a frame.
   await pause(50);
   let received = '';
   const readAll = (): boolean => {

@@ -1,3 +1,5 @@
+/** Tests the CLI's help text. */
+
 import { expect, test } from 'vitest';
 import { runCommand } from '#support/commands.ts';
 import { loadProgram, runProgram } from '../program.ts';
@@ -7,7 +9,7 @@ async function help(...path: string[]): Promise<string> {
   return out.replace(/\s+/g, ' ');
 }
 
-test('there are 18 commands, and the help lists the stable ones apart', async () => {
+test('the help lists all 18 commands, and separates the stable ones from the rest', async () => {
   expect((await loadProgram()).commands).toHaveLength(18);
   expect(await help()).toMatch(
     /Stable commands: run .*: who, break store .*Experimental commands.*: take, renew/,

@@ -23,7 +23,7 @@ interface Ran {
 }
 
 let directory = '';
-/** Owns the store, so that each command is quick. */
+/** This client owns the store, so that the commands don't each have to open it. */
 let owner: LockClient;
 
 beforeAll(async () => {
@@ -64,11 +64,11 @@ test.skipIf(!existsSync('/dev/full')).each([
   },
 );
 
-test('a store in memory is refused, because no other process could use it', async () => {
+test('rejects an in-memory store, because no other process could use it', async () => {
   expect(await holdfast(['kv', 'put', 'a', 'b', '--url', 'memory:'])).toMatchObject({ code: 64 });
 });
 
-test('a value is printed as it was written, also from standard input', async () => {
+test('get prints a value exactly as it was written, even if it came from standard input', async () => {
   expect(await holdfast(['kv', 'put', 'config/theme', 'dark'])).toMatchObject({
     code: 0,
     said: '',
@@ -92,7 +92,7 @@ test('a missing key has its own exit code', async () => {
   expect(await holdfast(['kv', 'get', ''])).toMatchObject({ code: 64 });
 });
 
-test('a prefix is deleted at once, and a watch prints each change', async () => {
+test('deleting a prefix removes all its keys together, and watch prints each change', async () => {
   const env = { ...process.env, HOLDFAST_URL: directory };
   const watcher = spawn(process.execPath, [MAIN, 'kv', 'watch', 'w/', '--prefix'], {
     env,
@@ -112,7 +112,7 @@ test('a prefix is deleted at once, and a watch prints each change', async () => 
   expect(await new Promise((resolve) => watcher.once('close', resolve))).toBe(0);
 });
 
-test('advance raises the tokens above a given one', async () => {
+test('advance makes new tokens higher than the given token', async () => {
   expect(await said('store', 'advance', '--above', '90000000000000', '--json')).toBe(
     '{"above":90000000000000}\n',
   );
@@ -121,7 +121,7 @@ test('advance raises the tokens above a given one', async () => {
   });
 });
 
-test('a cooldown begins once, until it is broken', async () => {
+test("a cooldown can't be started again until it's broken", async () => {
   const cooldown = ['lock', 'cooldown', 'reminders/42', '1h'];
   expect(await holdfast(cooldown)).toMatchObject({ code: 0, said: '' });
   const refused = {
@@ -135,7 +135,7 @@ test('a cooldown begins once, until it is broken', async () => {
   expect(await holdfast(['lock', 'cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
 });
 
-test('put reports its version, and del the number of deleted keys', async () => {
+test('put reports the new version, and del reports the number of deleted keys', async () => {
   const { run } = await openTestStore();
   for (const key of ['a', 'ab']) await run(put, key, '1');
   const { out } = await run(put, 'ac', '2', '--json');
@@ -147,7 +147,7 @@ test('put reports its version, and del the number of deleted keys', async () => 
   expect((await run(del, 'a', '--prefix')).said).toBe('holdfast: Deleted 2 keys.\n');
 });
 
-test('get prints each of more than a thousand keys once', async () => {
+test('get prints each key once, even if there are more than a thousand', async () => {
   const { run, connectAs } = await openTestStore();
   const names = Array.from({ length: 1_001 }, (_, i) => `k/${1_000 + i}`);
   const locks = await connectAs('ann');
@@ -161,7 +161,7 @@ test('get prints each of more than a thousand keys once', async () => {
   expect(await run(del, 'k/', '--prefix', '--json')).toEqual(printed('{"deleted":1001}\n'));
 });
 
-test('put keeps a byte order mark, and refuses binary data', async () => {
+test('put keeps a byte order mark, and rejects binary data', async () => {
   await holdfast(['kv', 'put', 'marked'], '\ufeffx');
   expect(await said('kv', 'get', 'marked')).toBe('\ufeffx');
   expect(await holdfast(['kv', 'put', 'binary'], Buffer.of(0xff))).toMatchObject({
@@ -194,7 +194,7 @@ test.each([
   ["Missing required argument 'key'", put, []],
   ['Too many arguments', del, ['a', 'b']],
   ['The key is empty', del, ['', '--prefix']],
-])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+])('invalid arguments fail with the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, [...args, '--url', directory])).toEqual(
     failed(EXIT.usage, text),
   );

@@ -20,7 +20,8 @@ import { command as who } from './who.ts';
 let store: TestStore;
 beforeEach(async () => {
   store = await openTestStore();
-  // `holdfast run` treats an appended `--url` as part of its command, and would use the user's directory.
+  // `holdfast run` would treat an appended `--url` as part of its command and fall back to the
+  // user's directory, so we pass the URL in the environment.
   vi.stubEnv('HOLDFAST_URL', store.url);
 });
 afterEach(() => void vi.unstubAllEnvs());
@@ -74,7 +75,7 @@ test('who shows the value of a leader', async () => {
   expect(await json(who, 'chief')).toMatchObject([{ kind: 'election', holders }]);
 });
 
-test('ls selects by prefix and sorts by name, and who needs the whole name', async () => {
+test('ls filters by prefix and sorts by name, while who needs the full name', async () => {
   const ann = await store.connectAs('ann');
   for (const name of ['orders/2', 'other', 'orders/1']) await ann.acquire(name);
   await ann.group('workers').join();
@@ -103,7 +104,7 @@ test('a free lock has its own exit code, and an empty array as JSON', async () =
   }
 });
 
-test('break with a token ends only that holder', async () => {
+test('break with a token only revokes the holder that has that token', async () => {
   const build = (await store.connectAs('ann')).semaphore('build', 2);
   const [first, second] = [`${(await build.acquire()).token}`, `${(await build.acquire()).token}`];
   expect(await store.run(token, 'build')).toEqual(printed(`${first}\n${second}\n`));
@@ -116,7 +117,7 @@ test('break with a token ends only that holder', async () => {
   expect((await store.run(token, 'build')).code).toBe(EXIT.free);
 });
 
-test('a lock that was taken by hand is renewed, and released once', async () => {
+test('a manually taken lock can be renewed, and can only be released once', async () => {
   const grant = await taken('deploy', '--ttl', '5m');
   expect((await store.run(who, 'deploy')).out).toContain(`@${hostname()}`);
   const held = Number((await store.run(token, 'deploy')).out);
@@ -154,7 +155,7 @@ test.each([
   expect(grant !== undefined).toBe(isAcquired);
 });
 
-test('a command is refused only if it would wait for the lock that it runs under', async () => {
+test("a nested command is only rejected if it would wait for the lock that it's running under", async () => {
   const ann = await store.connectAs('ann');
   const grant = await ann.readWriteLock('a').acquire('read');
   vi.stubEnv('HOLDFAST_GRANT', String(grant));
@@ -190,6 +191,6 @@ test.each([
   ["Required option '--reason <text>' not specified", breakLock, ['a']],
   ['Too many arguments', cooldown, ['a', '1h', 'b']],
   ['The lock is empty', cooldown, ['', '1h']],
-])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+])('invalid arguments fail with the message "%s" (%#)', async (text, command, args) => {
   expect(await store.run(command, ...args)).toEqual(failed(EXIT.usage, text));
 });

@@ -28,7 +28,10 @@ interface Ran {
   readonly said: string;
 }
 
-/** Each test has a directory and processes of its own, so that the tests, which mostly wait, can run at the same time. */
+/**
+ * Gives each test its own directory and processes. The tests mostly wait, so this lets them run
+ * concurrently.
+ */
 function workplace({ onTestFinished }: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-run-'));
   const children: Child[] = [];
@@ -63,7 +66,7 @@ function workplace({ onTestFinished }: TestContext) {
 }
 
 describe('holdfast run', () => {
-  test.concurrent('gives the command the lock in its environment, and returns its exit code', async (context) => {
+  test.concurrent('passes the lock to the command in environment variables, and returns its exit code', async (context) => {
     const { holdfast } = workplace(context);
     const script =
       'echo "$HOLDFAST_LOCK $HOLDFAST_TOKEN $HOLDFAST_DEADLINE $HOLDFAST_GRANT"; exit 3';
@@ -73,7 +76,7 @@ describe('holdfast run', () => {
     expect(Number(deadline)).toBeGreaterThan(Date.now() / 1_000 - 60);
   });
 
-  test.concurrent('has an exit code for each reason', async (context) => {
+  test.concurrent('uses a different exit code for each kind of failure', async (context) => {
     const { holdfast } = workplace(context);
     await holdfast('lock', 'take', 'taken', '--ttl', '5m');
     const scenarios: Readonly<Record<keyof typeof EXIT, readonly string[] | undefined>> = {
@@ -111,19 +114,24 @@ describe('holdfast run', () => {
 
   test
     .runIf(process.platform === 'linux')
-    .concurrent('leaves a pipe blocking that it shares with the holder', async (context) => {
-      const { directory } = workplace(context);
-      const run = `"${process.execPath}" "${MAIN}" run a --`;
-      const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
-      const lockRequests = `"${process.execPath}" "${MAIN}" lock who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
-      const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${lockRequests}) -ge 2 ]; do :; done; touch waits; wait`;
-      const env = { ...process.env, HOLDFAST_URL: './locks' };
-      const script = `(${holder} & ${waiter}) 2>&1 | cat`;
-      const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
-      expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(0);
-    });
+    .concurrent(
+      "doesn't switch a pipe that it shares with the command to non-blocking mode",
+      async (context) => {
+        const { directory } = workplace(context);
+        const run = `"${process.execPath}" "${MAIN}" run a --`;
+        const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
+        const lockRequests = `"${process.execPath}" "${MAIN}" lock who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
+        const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${lockRequests}) -ge 2 ]; do :; done; touch waits; wait`;
+        const env = { ...process.env, HOLDFAST_URL: './locks' };
+        const script = `(${holder} & ${waiter}) 2>&1 | cat`;
+        const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
+        expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(
+          0,
+        );
+      },
+    );
 
-  test.concurrent('refuses to wait for a lock that a command two levels further out holds', async (context) => {
+  test.concurrent("refuses to wait for a lock that's held by a `holdfast run` two levels up", async (context) => {
     const { holdfast } = workplace(context);
     const run = [process.execPath, MAIN, 'run', '--wait-timeout', '10s'];
     // The URL is relative, and the inner commands run in another folder.
@@ -133,7 +141,7 @@ describe('holdfast run', () => {
     expect(code).toBe(EXIT.deadlock);
   });
 
-  test.concurrent('passes a signal on to a command that has a process group of its own', async (context) => {
+  test.concurrent('forwards a signal to a command that has its own process group', async (context) => {
     const { start, untilExists } = workplace(context);
     const { child, ran } = start(
       'run',
@@ -150,14 +158,15 @@ describe('holdfast run', () => {
     expect((await ran).code).toBe(128 + 15);
   });
 
-  test.concurrent('ends the command of a nested run together with the outer one', async (context) => {
+  test.concurrent("kills a nested run's command when the outer run loses its lock", async (context) => {
     const { start, holdfast, untilExists } = workplace(context);
     const inner = [process.execPath, MAIN, 'run', 'b', '--ttl', '5m', '--', 'timeout', '1h'];
     const job = ['sh', '-c', 'trap "" TERM; echo $$ > new; mv new pid; exec sleep 600'];
     const { ran } = start('run', 'a', '--ttl', '10s', '--', ...inner, ...job);
     await untilExists('pid');
     await holdfast('lock', 'break', 'a', '--reason', 'a test');
-    // The output stays open for as long as the job lives.
+    // The output pipe stays open while the innermost command is alive, so this also proves that it
+    // was killed.
     expect((await ran).code).toBe(EXIT.lost);
   });
 
@@ -176,7 +185,7 @@ describe('holdfast run', () => {
     }
   });
 
-  test.concurrent('runs one command at a time, and names the holder to others', async (context) => {
+  test.concurrent('runs one command at a time, and tells other callers who holds the lock', async (context) => {
     const { start, holdfast, path, untilExists } = workplace(context);
     const script = 'touch begun; while [ ! -e go ]; do sleep 0.05; done';
     const first = start('run', 'a', '--', 'sh', '-c', script);
@@ -199,7 +208,7 @@ describe('holdfast run', () => {
     expect(ran).toMatchObject({ code: 0, out: 'done\n' });
   });
 
-  test.concurrent('passes signals on, and waits until the command has ended', async (context) => {
+  test.concurrent('forwards signals, and waits for the command to exit', async (context) => {
     const { start, untilExists } = workplace(context);
     const script = `trap 'touch again' HUP; trap 'sleep 0.2; echo ended; exit 5' TERM
       touch begun; while :; do sleep 0.05; done`;
@@ -211,7 +220,7 @@ describe('holdfast run', () => {
     expect(await ran).toMatchObject({ code: 5, out: 'ended\n' });
   });
 
-  test.concurrent('a program behind a script survives SIGHUP, and has time to clean up after SIGTERM', async (context) => {
+  test.concurrent('a program started by a wrapper script survives SIGHUP, and has time to clean up after SIGTERM', async (context) => {
     const { start, path, untilExists } = workplace(context);
     const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
     const script = `trap 'touch again' HUP; sh -c "$0" & while :; do sleep 0.05; done`;
@@ -224,7 +233,7 @@ describe('holdfast run', () => {
     expect(existsSync(path('cleaned'))).toBe(true);
   });
 
-  test.concurrent('a program behind a script cleans up if all processes get SIGTERM, as from systemd', async (context) => {
+  test.concurrent('a program started by a wrapper script can clean up when every process gets SIGTERM, as under systemd', async (context) => {
     const { start, path, untilExists } = workplace(context);
     const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
     const script = 'echo $PPID > group; sh -c "$0"; true';
@@ -235,12 +244,13 @@ describe('holdfast run', () => {
     expect(existsSync(path('cleaned'))).toBe(true);
   });
 
-  test.concurrent('the command gets one SIGTERM if `holdfast` gets it, too', async (context) => {
+  test.concurrent('the command gets SIGTERM only once when `holdfast` gets it too', async (context) => {
     const { start, path, untilExists } = workplace(context);
     const script = `trap 'echo TERM' TERM; echo $PPID > group; touch begun; until [ -e end ]; do sleep 0.01; done`;
     const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
     await untilExists('begun');
-    // The supervisor learns of both signals at once, however busy the machine is.
+    // Pause the supervisor, so that it sees both signals together no matter how busy the machine
+    // is.
     const supervisor = Number(readFileSync(path('group'), 'utf8'));
     process.kill(supervisor, 'SIGSTOP');
     child.kill('SIGTERM');
@@ -253,7 +263,7 @@ describe('holdfast run', () => {
     expect((await ran).out).toBe('TERM\n');
   });
 
-  test.concurrent('a signal ends the wait', async (context) => {
+  test.concurrent('stops waiting for the lock when it gets a signal', async (context) => {
     const { start, holdfast, untilExists } = workplace(context);
     const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
@@ -268,7 +278,7 @@ describe('holdfast run', () => {
     expect((await first.ran).code).toBe(143);
   });
 
-  test.concurrent('a signal also ends the attempts to connect', async (context) => {
+  test.concurrent('stops trying to connect when it gets a signal', async (context) => {
     const { start } = workplace(context);
     const { child, ran } = start(
       'run',
@@ -285,7 +295,7 @@ describe('holdfast run', () => {
     expect((await ran).code).toBe(143);
   });
 
-  test.concurrent('kills what the command leaves in the background', async (context) => {
+  test.concurrent('kills background processes that the command leaves behind', async (context) => {
     const { holdfast, path } = workplace(context);
     const script = 'sleep 600 & echo $! > pid';
     expect((await holdfast('run', 'a', '--', 'sh', '-c', script)).code).toBe(0);
@@ -306,7 +316,7 @@ describe('holdfast run', () => {
     },
   );
 
-  test.concurrent('ends the command when the lock is broken', async (context) => {
+  test.concurrent('terminates the command when the lock is broken', async (context) => {
     const { start, holdfast, untilExists } = workplace(context);
     const { ran } = start('run', '--permits', '2', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
@@ -317,7 +327,7 @@ describe('holdfast run', () => {
   });
 });
 
-test.concurrent('holdfast lead runs the command again after a loss', async (context) => {
+test.concurrent('holdfast lead restarts the command after losing leadership', async (context) => {
   const { start, holdfast, untilExists } = workplace(context);
   const script = 'echo x >> terms; [ $(wc -l < terms) -ge 2 ] && exit 4; sleep 600';
   const { ran } = start('lead', 'e', '--value', 'here', '--', 'sh', '-c', script);
@@ -341,7 +351,7 @@ test.concurrent("holdfast lead exits if it can't assign its address", async (con
   expect(said).toMatch(/^holdfast: Couldn't add 192.0.2.1/m);
 });
 
-test.concurrent('holdfast lead ends on a signal between two terms', async (context) => {
+test.concurrent('holdfast lead exits on a signal while it waits to become the leader again', async (context) => {
   const { start, path, untilExists } = workplace(context);
   const { child, ran } = start('lead', 'e', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');
@@ -392,7 +402,7 @@ test.concurrent("an old grant can't renew or release the same user's next lock",
   expect((await holdfast('lock', 'renew', next, '--ttl', '1h')).code).toBe(0);
 });
 
-test.concurrent('Ctrl-C ends a waiting holdfast lock take by the signal, so that its script stops', async (context) => {
+test.concurrent('Ctrl-C kills a waiting `holdfast lock take` with SIGINT, so that the calling script stops too', async (context) => {
   const { path } = workplace(context);
   await using locks = await connect(path('locks'));
   await locks.acquire('a');
@@ -441,7 +451,7 @@ test
 test
   .skipIf(!installed('etcd'))
   .concurrent(
-    '`holdfast lead` keeps trying when another store answers at its address',
+    '`holdfast lead` keeps trying when a different store responds at its URL',
     async (context) => {
       const { start, untilExists } = workplace(context);
       await using first = await startEtcd();
@@ -462,20 +472,23 @@ test
 test.concurrent.for([
   ['lead', 'e'],
   ['cron', '0 3 * * *'],
-])('`holdfast %s` says that without a URL it covers only this machine', async (args, context) => {
-  const { directory, children } = workplace(context);
-  const env = { ...process.env, HOLDFAST_URL: undefined, XDG_STATE_HOME: directory };
-  const child = spawn(process.execPath, [MAIN, ...args, '--', 'true'], {
-    env,
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
-  children.push(child);
-  expect(
-    await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
-  ).toMatch(/several machines, set --url/);
-});
+])(
+  "`holdfast %s` warns that its lock only covers this machine if there's no URL",
+  async (args, context) => {
+    const { directory, children } = workplace(context);
+    const env = { ...process.env, HOLDFAST_URL: undefined, XDG_STATE_HOME: directory };
+    const child = spawn(process.execPath, [MAIN, ...args, '--', 'true'], {
+      env,
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
+    children.push(child);
+    expect(
+      await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
+    ).toMatch(/several machines, set --url/);
+  },
+);
 
-test.concurrent('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async (context) => {
+test.concurrent('`lead` and `cron` wait longer than `run` for an unreachable server, and exit on a signal', async (context) => {
   const { start, holdfast } = workplace(context);
   const url = ['--url', 'etcd://127.0.0.1:1'];
   const lead = start('lead', 'e', ...url, '--', 'true');
@@ -486,7 +499,7 @@ test.concurrent('`lead` and `cron` wait for a server for longer than `run`, and 
   expect([(await lead.ran).code, (await cron.ran).code]).toEqual([143, 0]);
 });
 
-test.concurrent('`holdfast run` says why it has ended the command', async (context) => {
+test.concurrent('`holdfast run` says why it terminated the command', async (context) => {
   const { start, holdfast, untilExists } = workplace(context);
   const { ran } = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');

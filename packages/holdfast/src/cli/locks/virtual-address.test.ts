@@ -1,4 +1,7 @@
-/** `test/experiments/one-holder/gateway.ts` runs two gateways with real addresses. */
+/**
+ * Tests virtual IP addresses with fake tools. `test/experiments/one-holder/gateway.ts` runs two
+ * gateways with real addresses.
+ */
 import { execFile, spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, uptime } from 'node:os';
@@ -13,7 +16,7 @@ import { LockClient } from '../../client/client.ts';
 import { command as lead } from './lead.ts';
 import { parseVirtualAddress, runBefore, runWithAddresses } from './virtual-address.ts';
 
-test('an address has the form of `ip address add`', () => {
+test('a virtual address uses the same syntax as `ip address add`', () => {
   expect(parseVirtualAddress('fd00::1/64 dev eth0')).toEqual({
     address: 'fd00::1/64',
     device: 'eth0',
@@ -26,11 +29,11 @@ test.each([
   '10.0.0/24 dev eth0',
   '10.0.0.1/33 dev eth0',
   '::1/129 dev lo',
-])('the address %s is refused with an example', (text) => {
+])('the address %s is rejected with an example', (text) => {
   expect(() => parseVirtualAddress(text)).toThrow('"10.0.0.1/24 dev eth0"');
 });
 
-test('only an address makes the command optional', async () => {
+test("the command is only optional if there's a virtual address", async () => {
   await expect(lead.run(['gateway'])).rejects.toThrow('Missing the command');
 });
 
@@ -48,7 +51,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       rmSync(directory, { recursive: true, force: true });
     });
 
-    test('gets the whole seconds that are left, without the time for itself and for the removal', async () => {
+    test('gets the remaining time in whole seconds, minus the time needed to run it and to remove the address', async () => {
       const write = ['sh', '-c', `echo $0 > ${path('left')}`, 'LIFETIME'];
       expect(await runBefore(uptime() + 9.9, write)).toBeUndefined();
       expect(['6', '7']).toContain(readFileSync(path('left'), 'utf8').trim());
@@ -59,12 +62,12 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       expect(readdirSync(directory)).toEqual([]);
     });
 
-    test('reports its problem', async () => {
+    test('returns the error message if it fails', async () => {
       // A search in PATH would report "Permission denied" if the user may not enter one of its folders.
       expect(await runBefore(uptime() + 60, [path('missing')])).toContain('missing: No such file');
     });
 
-    test('has no effect if it is stopped and continues later', async () => {
+    test("has no effect if it's paused and resumes too late", async () => {
       const script = `echo $$ > ${path('new')}; mv ${path('new')} ${path('pid')}; kill -STOP $$; touch ${path('late')}`;
       const stopped = async (): Promise<number> => {
         await eventually(() => existsSync(path('pid')), 'the process');
@@ -79,7 +82,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       await ran;
       expect(existsSync(path('late'))).toBe(false);
 
-      // The control: without the alarm, the late effect happens.
+      // Control: without the alarm, the paused command still takes effect when it resumes.
       rmSync(path('pid'));
       const ended = new Promise((resolve) => execFile('sh', ['-c', script], resolve));
       process.kill(await stopped(), 'SIGCONT');
@@ -87,7 +90,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       expect(existsSync(path('late'))).toBe(true);
     });
 
-    test('an address that cannot be extended is removed before the grant is released', async () => {
+    test("an address whose lifetime can't be extended is removed before the lock is released", async () => {
       const ip = `#!/bin/sh
         echo $2 >> ${path('log')}
         [ $2 = delete ] || ! [ -e ${path('broken')} ] || { echo "no such device" >&2; exit 1; }`;
@@ -102,7 +105,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       let atEnd = '';
       const untilEnd = (): Promise<void> => {
         writeFileSync(path('broken'), '');
-        // The next renewal.
+        // Trigger the next renewal.
         clock.advance(20_000);
         return new Promise((resolve) =>
           grant.onEnd(() => {
@@ -116,7 +119,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       expect(reported.mock.calls.join()).toContain('no such device');
     });
 
-    test('only an announcement that fails is reported', async () => {
+    test("reports an address's ARP announcement only if it fails", async () => {
       writeFileSync(path('ip'), '#!/bin/sh', { mode: 0o755 });
       const arping = '#!/bin/sh\n[ $7 = 10.0.0.1 ] || { sleep 0.1; echo "no link" >&2; exit 1; }';
       writeFileSync(path('arping'), arping, { mode: 0o755 });

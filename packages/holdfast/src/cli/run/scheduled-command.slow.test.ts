@@ -1,3 +1,5 @@
+/** Tests how `holdfast cron` runs, supervises, and terminates a command. */
+
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -45,10 +47,10 @@ test('a command that ignores SIGTERM is dead before the next run starts', async 
   expect(readFileSync(join(directory, 'alive'), 'utf8')).toBe('');
 });
 
-test('a command that was ended because a renewal was late runs again', async () => {
+test('a command runs again if it was terminated because a lock renewal was late', async () => {
   const job = (run: ScheduledRun): Promise<void> => {
     if (run.attempt > 1) return shell('true')(run);
-    // The supervisor learns of a deadline that is near, while the lock stays held.
+    // Tell the supervisor that the deadline is near, even though the lock is still held.
     const remainingMs = vi.spyOn(run.grant.session, 'remainingMs', 'get').mockReturnValue(11_000);
     return shell('sleep 600')(run).finally(() => remainingMs.mockRestore());
   };
@@ -56,21 +58,21 @@ test('a command that was ended because a renewal was late runs again', async () 
   expect(last).toMatchObject({ state: 'completed', attempt: 2 });
 });
 
-test('the supervisor does not get the options of Node.js, and the command does', async () => {
+test('Node.js options are passed to the command, but not to the supervisor', async () => {
   vi.stubEnv('NODE_OPTIONS', '--require ./exporter-of-the-application.cjs');
   vi.stubEnv('WATCH_REPORT_DEPENDENCIES', '1');
   onTestFinished(() => void vi.unstubAllEnvs());
   expect((await runOnce(locks, 'flags', shell('test -n "$NODE_OPTIONS"'))).state).toBe('completed');
 });
 
-test('a supervisor that crashes is reported as such', async () => {
+test('the error says so when the supervisor crashes', async () => {
   const program = join(directory, 'crash.cjs');
   writeFileSync(program, 'process.exit(7)');
   const job = (run: ScheduledRun): Promise<void> => runScheduledCommand(run, ['true'], program);
   expect((await runOnce(locks, 'crash', job)).error).toContain('its supervisor exited with code 7');
 });
 
-test('a supervisor that gets SIGTERM while it starts counts as told to end', async () => {
+test('a supervisor that gets SIGTERM during startup is reported as terminated', async () => {
   const program = join(directory, 'terminated.cjs');
   writeFileSync(program, `process.kill(process.pid, 'SIGTERM'); setTimeout(() => {}, 60_000)`);
   let failure: unknown;

@@ -1,10 +1,12 @@
+/** Tests the process that kills a command when its lock is lost. */
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { expect, onTestFinished, test } from 'vitest';
 import { MAIN } from '#support/cli.ts';
 import type { Order } from './supervisor.ts';
 
-test('a renewal after SIGTERM does not cancel the SIGKILL of a command that goes on', async () => {
+test('a command that ignores SIGTERM still gets SIGKILL, even if the lock is renewed in between', async () => {
   const supervisor = spawn(process.execPath, [MAIN, 'supervise'], {
     detached: true,
     stdio: ['ignore', 'pipe', 'ignore', 'ipc'],

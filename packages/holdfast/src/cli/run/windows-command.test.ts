@@ -1,3 +1,5 @@
+/** Tests finding programs and quoting their arguments on Windows. */
+
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -21,10 +23,10 @@ afterEach(() => {
   rmSync(folder, { recursive: true });
 });
 
-test('a program is a file with one of the extensions that Windows can start', () => {
+test('only finds programs whose extension Windows can execute', () => {
   expect(findWindowsProgram('npm')).toBe(join(folder, 'npm.cmd'));
   expect(findWindowsProgram('node')).toBe(join(folder, 'node.exe'));
-  // Windows would drop the dot, and run a batch file.
+  // Windows would drop the trailing dot and run this as a batch file.
   expect(findWindowsProgram('dot.cmd.')).toBeUndefined();
 });
 
@@ -33,14 +35,20 @@ test('arguments of a batch file are quoted where cmd.exe would split or drop the
   expect(args.at(-1)).toBe(`""${join(folder, 'npm.cmd')}" C:\\a\\ "" "a b" "a=1""`);
 });
 
-test.each([...'"%!^&|<>()\r\n\x1a', ' \\'])('%j is refused for a batch file only', (special) => {
-  const arg = `a${special}`;
-  for (const file of ['npm', 'OLD.BAT'])
-    expect(() => windowsInvocation([file, arg])).toThrow(REFUSAL);
-  expect(windowsInvocation(['node', arg])).toEqual({ file: join(folder, 'node.exe'), args: [arg] });
-});
+test.each([...'"%!^&|<>()\r\n\x1a', ' \\'])(
+  'the argument %j is only rejected for a batch file',
+  (special) => {
+    const arg = `a${special}`;
+    for (const file of ['npm', 'OLD.BAT'])
+      expect(() => windowsInvocation([file, arg])).toThrow(REFUSAL);
+    expect(windowsInvocation(['node', arg])).toEqual({
+      file: join(folder, 'node.exe'),
+      args: [arg],
+    });
+  },
+);
 
-test('a special character in the path, and a line that is too long, are refused', () => {
+test("rejects a batch file with a special character in its path, or a command line that's too long", () => {
   expect(() => windowsInvocation(['%a%'])).toThrow(REFUSAL);
   expect(() => windowsInvocation(['npm', 'a'.repeat(8_000)])).toThrow(REFUSAL);
 });

@@ -49,7 +49,7 @@ class Model {
   }
 }
 
-/** Applies random steps to three copies, and returns these with their models. */
+/** Applies random steps to three replicas, and returns the replicas along with their models. */
 function run(history: readonly Step[]) {
   const random = seededRandom(history.length);
   const copies = Array.from({ length: 3 }, () => new ObservedRemoveSet({ random }));
@@ -68,7 +68,7 @@ function run(history: readonly Step[]) {
   return { copies, models };
 }
 
-/** The whole state, without the actor of the copy and the order of entries. */
+/** Returns a replica's state in a form that ignores its actor ID and the order of its entries. */
 function state(set: ObservedRemoveSet): unknown {
   const { seen, elements, revoked } = set.toJSON();
   const sorted = elements.map(([one, additions]) => [one, [...additions].sort()]);
@@ -81,8 +81,8 @@ function merged(...sets: readonly ObservedRemoveSet[]): ObservedRemoveSet {
   return result;
 }
 
-describe('a set with add and remove', () => {
-  it('has the elements of its definition, whatever was merged', async () => {
+describe('an observed-remove set', () => {
+  it('has the same elements as the reference model after any sequence of merges', async () => {
     await fc.assert(
       fc.property(steps, (history) => {
         const { copies, models } = run(history);
@@ -92,7 +92,7 @@ describe('a set with add and remove', () => {
     );
   });
 
-  it('is the same after merges in any order, in any groups, and repeated ones', async () => {
+  it('converges no matter how merges are ordered, grouped, or repeated', async () => {
     await fc.assert(
       fc.property(steps, (history) => {
         const [a, b, c] = run(history).copies as [
@@ -109,7 +109,7 @@ describe('a set with add and remove', () => {
     );
   });
 
-  it('keeps nothing of removed elements', () => {
+  it("doesn't keep tombstones for removed elements", () => {
     const set = new ObservedRemoveSet();
     for (let i = 0; i < 1_000; i++) {
       set.add(`key ${i}`);
@@ -118,7 +118,7 @@ describe('a set with add and remove', () => {
     expect(String(set).length).toBeLessThan(150);
   });
 
-  it('takes an element back that another copy adds at the same time, but not a revoked one', () => {
+  it('lets a concurrent add win over a remove, but not over a revoke', () => {
     const [a, b] = [new ObservedRemoveSet(), new ObservedRemoveSet()];
     a.add('stolen');
     b.merge(a);
@@ -133,7 +133,7 @@ describe('a set with add and remove', () => {
     expect([a.has('stolen'), b.has('stolen'), b.add('stolen')]).toEqual([false, false, false]);
   });
 
-  it('adds under a new name after its text was restored from a backup', () => {
+  it("uses a new actor ID after it's restored from a backup", () => {
     const set = new ObservedRemoveSet();
     const backup = String(set);
     set.add('a');
@@ -146,13 +146,13 @@ describe('a set with add and remove', () => {
     expect([...other]).toEqual(['a', 'b', 'c']);
   });
 
-  it('control: two copies of one text lose additions, which a merge reports if it can see it', () => {
+  it('control: two replicas loaded from one string lose additions, which a merge reports when it can tell', () => {
     const text = String(new ObservedRemoveSet());
     const [one, two] = [ObservedRemoveSet.parse(text), ObservedRemoveSet.parse(text)];
     one.add('a');
     two.add('b');
     expect(() => one.merge(two)).toThrow('Replace one of them with a new set');
-    // The advice of the error helps.
+    // Following the error's advice fixes the problem.
     const replacement = new ObservedRemoveSet();
     for (const kept of two) replacement.add(kept);
     replacement.merge(one);
@@ -169,7 +169,7 @@ describe('a set with add and remove', () => {
   });
 });
 
-it('a set that only grows is the same after merges in any order', async () => {
+it('a grow-only set converges no matter how merges are ordered', async () => {
   const sets = fc.array(fc.array(element), { minLength: 2, maxLength: 5 });
   await fc.assert(
     fc.property(sets, (lists) => {
@@ -187,7 +187,7 @@ it('a set that only grows is the same after merges in any order', async () => {
   );
 });
 
-it('text that is no set is refused', () => {
+it("rejects a string that isn't a serialized set", () => {
   for (const text of ['', '7', 'null', '{}', '[1]', '{"actor":"a","seen":[["a"]]}']) {
     expect(() => GrowOnlySet.parse(text), text).toThrow("Can't parse the set");
     expect(() => ObservedRemoveSet.parse(text), text).toThrow("Can't parse the set");

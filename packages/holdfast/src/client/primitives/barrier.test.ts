@@ -5,7 +5,7 @@ import { trackSettlement } from '../../../../../test/suites/primitives/world.ts'
 import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 
 it.each([true, false])(
-  'a waiter that has missed updates continues only if the barrier was open: %s',
+  'a waiter that missed updates only continues if the barrier was open in the meantime: %s',
   async (wasOpen) => {
     const { locks, other, link, pass } = await setUp();
     await other.barrier('x').hold();
@@ -20,7 +20,7 @@ it.each([true, false])(
   },
 );
 
-it('a stream that never begins is opened again', async () => {
+it('a barrier reopens a change stream that never delivers its first update', async () => {
   const { locks, link, pass, finish } = await setUp();
   await locks.barrier('x').hold();
   const loss = link.inject(onMethod('followRecords', NEVER_ARRIVES, 1));
@@ -32,7 +32,7 @@ it('a stream that never begins is opened again', async () => {
 });
 
 it.each([0, 600])(
-  'a closed barrier is not reported as an outage after %d ms',
+  "timing out at a closed barrier after %d ms isn't reported as an outage",
   async (waitTimeout) => {
     const { locks, finish } = await setUp();
     await locks.barrier('x').hold();

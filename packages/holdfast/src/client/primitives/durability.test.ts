@@ -1,8 +1,10 @@
+/** Tests that primitives that store data require a durable backend. */
+
 import { expect, it } from 'vitest';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../client.ts';
 
-it('a backend that can forget writes refuses each primitive that keeps data in it', async () => {
+it('a backend that can lose writes rejects every primitive that stores data in it', async () => {
   await using backend = openMemoryBackend();
   Object.assign(backend, { properties: { name: 'cache', allowsPermanentRecords: false } });
   await using locks = await connect(backend);

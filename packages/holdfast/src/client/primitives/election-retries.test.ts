@@ -84,7 +84,7 @@ test('rejects if a guard has been closed', async () => {
   await expect(election.lead(fail, { guards: [{ fence }] })).rejects.toThrow('has been closed');
 });
 
-test('doubles the backoff up to one TTL, and starts over after a term that lasted', async () => {
+test('doubles the backoff up to one TTL, and resets it after a long term as leader', async () => {
   const { election, clock, elapse } = setUp('5s');
   const startsMs: number[] = [];
   const leading = election.lead(async () => {
@@ -169,7 +169,7 @@ test('resolves when the call that holds the enclosing lock is cancelled', async 
   expect(callback).toHaveBeenCalledOnce();
 });
 
-test('reports a leader that keeps failing in one record, until it has recovered', async () => {
+test('keeps a single failure record for a leader that keeps failing, until it recovers', async () => {
   const { election, locks, elapse } = setUp();
   const findings = async () => (await survey(locks.context)).findings;
   const callback = vi.fn<(leadership: Leadership) => unknown>(fail);

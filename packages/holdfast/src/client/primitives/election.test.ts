@@ -1,3 +1,5 @@
+/** Tests campaigning, leading, resigning, and observing an election. */
+
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -45,7 +47,7 @@ describe('an election', () => {
     ['ended its session', ({ session }) => backend.end(session.id)],
     ['removed its lock request', () => connect('b').forceRelease('e', { reason: 'a test' })],
   ])(
-    'campaigns again if the callback is the first to fail after an operator has %s',
+    'campaigns again if the callback fails before the client notices that an operator has %s',
     async (_, takeAway) => {
       const unnoticing = faultyBackend(backend, { clock: new ManualClock() });
       unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
@@ -87,7 +89,7 @@ describe('an election', () => {
     ],
     [new DOMException('aborted', 'AbortError'), []],
   ])(
-    'logs an error of the work after the signal of `lead`, unless it is the abort: %s',
+    "logs an error that the callback throws after `lead` is aborted, unless it's the abort itself: %s",
     async (error, logged) => {
       const lines: string[] = [];
       const log = (level: string, line: string): unknown => level === 'error' && lines.push(line);
@@ -102,7 +104,7 @@ describe('an election', () => {
     },
   );
 
-  it('logs an error of the work of `lead` after the client was closed', async () => {
+  it('logs an error that the `lead` callback throws after the client has closed', async () => {
     const log = vi.fn();
     const locks = new LockClient(backend, { log });
     await locks.election('e').lead(async ({ signal }) => {
@@ -123,7 +125,7 @@ describe('an election', () => {
     expect(callback).toHaveBeenCalledOnce();
   });
 
-  it('ends `lead` when the work stops through its signal after `resign`', async () => {
+  it('finishes `lead` when the callback resigns and then stops because of its signal', async () => {
     const leading = connect('a')
       .election('e')
       .lead(async (leadership) => {
@@ -163,7 +165,7 @@ describe('an election', () => {
   });
 });
 
-it('observe leaves out a leader that a restore has brought back', async () => {
+it('`observe` skips a former leader that a restore brought back', async () => {
   const restored = new BackendWrapper(backend);
   restored.followHolders = async function* () {
     for (const token of [5, 3, 9])

@@ -33,7 +33,7 @@ it('a client without a session can free locks and delete records', async () => {
   ]);
 });
 
-it('only a full store limits the sessions that hold nothing', async () => {
+it('the number of empty sessions is only limited while the store is full', async () => {
   const { backend, tables } = await setUp();
   const open = () =>
     backend.open({

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../client.ts';
 
-it('a slow reader gets only the differences to what it has seen', async () => {
+it('a slow reader only gets the changes since the members that it last saw', async () => {
   await using backend = openMemoryBackend();
   await using members = await connect(backend);
   await using reader = await connect(backend);

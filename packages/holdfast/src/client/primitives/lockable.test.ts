@@ -1,3 +1,5 @@
+/** Tests the options that all lock-like primitives share, such as `ttl` and `guards`. */
+
 import { expect, test, vi } from 'vitest';
 import { statsOf } from '#support/client-stats.ts';
 import { setUp } from '#support/clients.ts';
@@ -31,7 +33,7 @@ test.each(KINDS)(
   },
 );
 
-test('a semaphore has its own ttl, unless the call names one', async () => {
+test('a semaphore uses its own ttl unless the call overrides it', async () => {
   await using locks = await connect('memory:');
   const lock = locks.semaphore('a', 1, { ttl: '30s' });
   expect(await lock.run(({ session }) => session.ttlMs)).toBe(30_000);
@@ -72,7 +74,7 @@ test('the callback starts once all guards have advanced their high-water marks',
   for (const { fence } of guards) expect(fence.mock.calls[0]![0]).toBe(await running);
 });
 
-test('if a guard fails, the work does not run, and the lock is free', async () => {
+test("if a guard fails, the callback doesn't run and the lock is released", async () => {
   await using locks = await connect('memory:');
   const error = new HoldfastError('unavailable', 'down', { outcome: 'unknown' });
   const work = vi.fn();
@@ -103,7 +105,7 @@ test("a token that's too old is replaced, but only a limited number of times", a
   await expect(run()).rejects.toBe(tooOld);
 });
 
-test('a candidate campaigns again while a guard is down, but not if it is the wrong one', async () => {
+test('a candidate retries while a guard is down, but gives up if the guard is for another lock', async () => {
   await using locks = await connect('memory:', QUIET);
   const fence = fenceMock().mockRejectedValueOnce(new HoldfastError('unavailable', 'down'));
   const work = vi.fn();
@@ -115,7 +117,7 @@ test('a candidate campaigns again while a guard is down, but not if it is the wr
   expect(work).toHaveBeenCalledOnce();
 });
 
-test('a guard that was not awaited is refused', async () => {
+test("rejects a guard whose promise wasn't awaited", async () => {
   await using locks = await connect('memory:');
   const guards = [Promise.resolve({ fence: fenceMock() }) as never];
   await expect(locks.withLock('a', () => {}, { guards })).rejects.toThrow(

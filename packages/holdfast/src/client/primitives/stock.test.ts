@@ -33,7 +33,7 @@ beforeEach(async () => {
 });
 
 describe('a share', () => {
-  it('has as many units as were handed out, and no more', async () => {
+  it("can't use more units than it was given", async () => {
     const seats = locks.stock('seats');
     expect(await seats.add(10)).toBe(10);
     const [a, b] = [await seats.share(6), await seats.share(6)];
@@ -50,13 +50,14 @@ describe('a share', () => {
     expect(await seats.inspect()).toEqual({ free: 6, shares: [] });
   });
 
-  it('continues after a restart without the backend', async () => {
+  it('can be resumed after a restart without contacting the backend', async () => {
     const seats = locks.stock('seats');
     await seats.add(10);
     const first = await seats.share(4);
     const text = String(first);
     first.take(3);
-    // The text is older than the refill, so the share is at first smaller than it could be.
+    // The share was serialized before this refill, so it resumes with fewer units than it was
+    // given.
     await seats.refill(first, 2);
     first.take(3);
     expect(() => Share.resume(text, { used: 0.5 })).toThrow('used: expected a whole number');
@@ -71,7 +72,7 @@ describe('a share', () => {
     );
   });
 
-  it('belongs to one stock', async () => {
+  it('can only be released to the stock that it came from', async () => {
     const share = await locks.stock('seats').share(0);
     await expect(locks.stock('other').release(share)).rejects.toThrow(
       'Expected a share of the stock "other"',
@@ -83,7 +84,7 @@ describe('a share', () => {
   });
 });
 
-it('a stock cannot be reduced below what is free', async () => {
+it("a stock can't be reduced by more than its free units", async () => {
   const seats = locks.stock('seats');
   await seats.add(10);
   await seats.share(7);
@@ -92,7 +93,7 @@ it('a stock cannot be reduced below what is free', async () => {
   await expect(seats.add(0.5)).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
-it('a share that is released to a restored backend takes its lost refill from the free units', async () => {
+it("if a restore lost a share's refill, releasing the share deducts the refill from the free units", async () => {
   const seats = locks.stock('seats');
   await seats.add(10);
   const share = await seats.share(4);
@@ -105,7 +106,7 @@ it('a share that is released to a restored backend takes its lost refill from th
   expect(await seats.inspect()).toEqual({ free: 4, shares: [] });
 });
 
-it('no unit is lost or made, whichever answer of the backend is lost', async () => {
+it('units are never lost or duplicated, no matter which backend response is lost', async () => {
   for (let lost = 1; ; lost++) {
     const faulty = faultyBackend(openMemoryBackend(), {});
     const client = new LockClient(faulty, { log: () => {} });
@@ -177,7 +178,7 @@ describe('units return to the stock after a call without a response', () => {
     expect(await finish(seats.inspect())).toEqual({ free: 10, shares: [] });
   });
 
-  it('also if their return is lost with the session, and another client changes the stock', async () => {
+  it('even if the request to return them is lost with the session, and another client changes the stock', async () => {
     const [seats, others] = world.processes.map(({ client }) => client.stock('seats'));
     const outage = await loseShare(seats!);
     let isCut = false;
@@ -197,8 +198,8 @@ describe('units return to the stock after a call without a response', () => {
   });
 });
 
-describe('a share that is taken back', () => {
-  /** Each share has a file with the seats that were sold under it. */
+describe('a reclaimed share', () => {
+  /** Each share has a file that records the seats sold from it. */
   async function openSales(): Promise<FileGuard> {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-stock-'));
     const sales = await guardFiles(folder, { lock: 'hall/seats/{name}' });
@@ -211,7 +212,7 @@ describe('a share that is taken back', () => {
   const count = async (sales: FileGuard, fence: Share): Promise<number> =>
     String(await sales.withFence(fence, (dir) => dir.read(fence.id))).length;
 
-  it('is refused where its units are recorded, and only unrecorded ones come back', async () => {
+  it('is fenced off from recording more units, and only its unrecorded units return to the stock', async () => {
     const sales = await openSales();
     const seats = locks.stock('seats');
     await seats.add(10);
@@ -240,7 +241,7 @@ describe('a share that is taken back', () => {
     await expect(seats.reclaim(lost.id, fail)).rejects.toThrow('the database is down');
     const refusal = { code: 'invalid-argument', outcome: 'unknown' };
     await expect(seats.reclaim(lost.id, () => -7)).rejects.toMatchObject(refusal);
-    // Its size can no longer change.
+    // Once reclaiming has started, the share can't be refilled.
     await expect(seats.refill(lost, 1)).rejects.toMatchObject({ code: 'lock-lost' });
     await seats.release(lost);
     expect((await seats.inspect()).shares).toMatchObject([{ id: lost.id, reclaimed: true }]);
@@ -256,7 +257,7 @@ describe('a share that is taken back', () => {
     expect((await seats.inspect()).free).toBe(8);
   });
 
-  it('cannot have used more than its size', async () => {
+  it("can't be reported as having used more units than it had", async () => {
     const seats = locks.stock('seats');
     await seats.add(10);
     const lost = await seats.share(8);
@@ -265,7 +266,7 @@ describe('a share that is taken back', () => {
     );
   });
 
-  it('is not waited for longer than the limit of the call', async () => {
+  it('stops waiting for the callback that counts its used units after `waitTimeout`', async () => {
     const share = await locks.stock('seats').share(0);
     const endless = (): Promise<number> => new Promise(() => {});
     const reclaiming = locks.stock('seats').reclaim(share.id, endless, { waitTimeout: 50 });

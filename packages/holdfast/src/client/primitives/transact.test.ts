@@ -1,4 +1,4 @@
-/** Transactions with concurrent writers. */
+/** Tests transactions with concurrent writers. */
 
 import { expect, it, vi } from 'vitest';
 import { beginEpoch, NEVER_ARRIVES, setUp } from '#support/clients.ts';
@@ -6,7 +6,7 @@ import { openMemoryBackend } from '../../backend/memory.ts';
 import { LockClient } from '../client.ts';
 import type { Transaction } from './transact.ts';
 
-it('the work never sees a state that did not exist, even if it catches errors', async () => {
+it('a transaction never sees an inconsistent state, even if its callback catches errors', async () => {
   const { locks, other, finish } = await setUp();
   const write = (x: string, y: string) =>
     other.transact((transaction) => [transaction.put('x', x), transaction.put('y', y)]);
@@ -26,7 +26,7 @@ it('the work never sees a state that did not exist, even if it catches errors', 
   expect(seen).toEqual(['conflict', ['0', '100']]);
 });
 
-it('a transaction runs again in a new epoch, where a version may stand for another value', async () => {
+it('a transaction is retried in a new epoch, where the same version may have a different value', async () => {
   const { locks, backend, tables, finish } = await setUp();
   await locks.cell('x').compareAndSet(0, 'lost');
   const work = async (transaction: Transaction): Promise<void> => {
@@ -41,7 +41,7 @@ it('a transaction runs again in a new epoch, where a version may stand for anoth
   expect((await locks.cell('x').get())?.value).toBe('restored+');
 });
 
-it('a transaction that requires several locks needs all of them, also before the client knows of a loss', async () => {
+it('a transaction fails if any required lock was lost, even before the client notices', async () => {
   const { locks, other, link } = await setUp();
   link.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
   const grant = await locks.acquire(['a', 'b']);
@@ -83,17 +83,20 @@ it('a transaction with a forgotten `await` changes nothing', async () => {
 it.each([
   ['wait', { waitTimeout: 20 }, { code: 'deadline-exceeded', outcome: 'rejected' }],
   ['signal', { signal: AbortSignal.timeout(20) }, { outcome: 'rejected' }],
-] as const)('`%s` also ends a transaction whose work does not settle', async (_, limit, error) => {
-  await using locks = new LockClient(openMemoryBackend(), {}, { ownsBackend: true });
-  const work = async (transaction: Transaction): Promise<void> => {
-    transaction.put('a', '1');
-    await new Promise(() => {});
-  };
-  await expect(locks.transact(work, limit)).rejects.toMatchObject(error);
-  expect(await locks.cell('a').get()).toBeUndefined();
-});
+] as const)(
+  '`%s` interrupts a transaction even if its callback never settles',
+  async (_, limit, error) => {
+    await using locks = new LockClient(openMemoryBackend(), {}, { ownsBackend: true });
+    const work = async (transaction: Transaction): Promise<void> => {
+      transaction.put('a', '1');
+      await new Promise(() => {});
+    };
+    await expect(locks.transact(work, limit)).rejects.toMatchObject(error);
+    expect(await locks.cell('a').get()).toBeUndefined();
+  },
+);
 
-it('reports a conflict, and no outage, if the time ends in the pause after one', async () => {
+it('a transaction that times out while backing off from a conflict reports `conflict`, not an outage', async () => {
   const { locks, other, finish } = await setUp();
   const work = vi.fn(async (transaction: Transaction) => {
     await transaction.get('x');
@@ -107,7 +110,7 @@ it('reports a conflict, and no outage, if the time ends in the pause after one',
   expect(work).toHaveBeenCalledOnce();
 });
 
-it('a change of a counter that has not been sent when its time ends is rejected', async () => {
+it("a counter update that times out before it's sent has the outcome `rejected`", async () => {
   const { locks, link, finish } = await setUp();
   link.inject(() => NEVER_ARRIVES);
   const add = (waitTimeout: number) =>
@@ -118,7 +121,7 @@ it('a change of a counter that has not been sent when its time ends is rejected'
   expect(await finish(Promise.all([add(100), add(20)]))).toEqual(['rejected', 'rejected']);
 });
 
-it("one client's changes to a counter don't conflict, even if each starts while others wait", async () => {
+it("concurrent counter updates from one client don't conflict with each other", async () => {
   const { locks, link, finish } = await setUp();
   const reads = vi.spyOn(link, 'records');
   const addTenTimes = async (): Promise<void> => {

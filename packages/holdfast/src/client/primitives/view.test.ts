@@ -5,7 +5,7 @@ import { untilCollected } from '#support/garbage.ts';
 import { failWith } from '../../testing/verdicts.ts';
 import { Reader } from '../reader.ts';
 
-it('a view has the keys of its namespace in byte order, whatever the order of their writes', async () => {
+it("a view lists its namespace's keys in byte order, regardless of the order they were written in", async () => {
   const { locks, other } = await setUp({ namespace: 'app/' });
   const [own, all] = [locks.view('k/'), other.view('')];
   for (const key of ['k/\u{1f600}', 'k/\ufffd', 'k/a']) await locks.cell(key).compareAndSet(0, '');
@@ -24,7 +24,7 @@ it('a view reads the records again in a new epoch', async () => {
   expect((await finish(changes.next())).value!.size).toBe(0);
 });
 
-it('closing a view ends a waiting call with an error, and a loop over its changes without one', async () => {
+it('closing a view rejects waiting calls, and ends a loop over its changes without an error', async () => {
   const { locks, link } = await setUp();
   link.inject(() => NEVER_ARRIVES);
   const view = locks.view('k/');
@@ -34,7 +34,7 @@ it('closing a view ends a waiting call with an error, and a loop over its change
   expect((await next).done).toBe(true);
 });
 
-it('a view whose updates have ended with an error gives no old data', async () => {
+it("a view doesn't serve stale data after its update stream fails", async () => {
   const { locks, link } = await setUp();
   const view = locks.view('k/');
   const stop = new AbortController();

@@ -16,7 +16,7 @@ async function setUpReports() {
   return { ...world, refuse, recordsAfter };
 }
 
-it('records are limited to 100 an hour, so that invented tokens cannot fill the store, and last a day', async () => {
+it("rejection records are limited to 100 an hour and kept for a day, so forged tokens can't fill the store", async () => {
   const { refuse, recordsAfter } = await setUpReports();
   for (let token = 1; token <= 1_000; token++) refuse(token);
   expect(await recordsAfter(5_000)).toBe(100);
@@ -27,7 +27,7 @@ it('records are limited to 100 an hour, so that invented tokens cannot fill the 
   expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
 });
 
-it('after its session was ended, the reporter uses a new one', async () => {
+it('the reporter opens a new session after its old one ends', async () => {
   const { backend, link, refuse, recordsAfter } = await setUpReports();
   const apply = vi.spyOn(link, 'apply');
   refuse(7);
@@ -39,7 +39,7 @@ it('after its session was ended, the reporter uses a new one', async () => {
   expect(await recordsAfter(5_000)).toBe(1);
 });
 
-it('a refusal without a token leaves no record', async () => {
+it("a rejection without a token isn't recorded", async () => {
   const { locks, recordsAfter } = await setUpReports();
   locks.reportRejection({ guard: 'http', resource: 'orders' });
   expect(await recordsAfter(5_000)).toBe(0);

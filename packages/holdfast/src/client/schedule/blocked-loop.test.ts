@@ -1,3 +1,5 @@
+/** Tests a scheduled run that blocks the event loop for longer than its lock's TTL. */
+
 import { expect, test } from 'vitest';
 import { runOnce } from '#support/schedules.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';

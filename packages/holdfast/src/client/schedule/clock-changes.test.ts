@@ -1,3 +1,5 @@
+/** Tests detecting the days when daylight saving time makes a schedule skip all of its runs. */
+
 import { expect, test } from 'vitest';
 import { findDayWithoutRun } from './clock-changes.ts';
 
@@ -9,7 +11,8 @@ test.each([
   ['*/10 2 * * *', 'Australia/Lord_Howe', undefined],
   ['*/10 0 * * *', 'Africa/Cairo', '2027-04-30'],
   ['*/10 23 * * *', 'America/Nuuk', '2027-03-27'],
-  // Fixed times run at the change, and other days and hours are not affected.
+  // These schedules don't skip a day: a fixed time runs when the clocks change, and the others
+  // don't depend on the skipped hour.
   ['0,15,30,45 2 * * *', 'Europe/Berlin', undefined],
   ['0,30 23 * * *', 'America/Nuuk', undefined],
   ['*/15 1-2 * * *', 'Europe/Berlin', undefined],
@@ -20,7 +23,7 @@ test.each([
   expect(findDayWithoutRun({ cron, timeZone }, NOW_MS)).toBe(day);
 });
 
-test('a change that has passed is not reported', () => {
+test("a clock change in the past isn't reported", () => {
   const expression = { cron: '*/15 2 28 3 *', timeZone: 'Europe/Berlin' };
   expect(findDayWithoutRun(expression, NOW_MS)).toBe('2027-03-28');
   expect(findDayWithoutRun(expression, Date.UTC(2027, 3, 1))).toBeUndefined();

@@ -1,3 +1,5 @@
+/** Tests parsing cron expressions and computing their run times. */
+
 import { expect, test } from 'vitest';
 import { firstRunAfter, newestMoments, nextMoment } from './expression.ts';
 
@@ -17,7 +19,7 @@ function momentsOf(cron: string, fromMs: number, untilMs: number): string[] {
 const SPRING = [Date.UTC(2027, 2, 27, 22, 59), Date.UTC(2027, 2, 28, 22)] as const;
 const AUTUMN = [Date.UTC(2027, 9, 30, 21, 59), Date.UTC(2027, 9, 31, 23)] as const;
 
-test('a time that does not exist runs at the change of clocks, one that exists twice runs once', () => {
+test('a time that a clock change skips runs at the change, and a time that it repeats runs once', () => {
   expect(momentsOf('30 2 * * *', ...SPRING)).toEqual(['01:00']);
   expect(momentsOf('30 2,14 * * *', ...SPRING)).toEqual(['01:00', '12:30']);
   expect(momentsOf('30 2 * * *', ...AUTUMN)).toEqual(['00:30']);
@@ -37,7 +39,7 @@ test.each(['0,30 23 * * *', '15 23 * * SAT'])(
   },
 );
 
-test('the newest moments are those that were the next ones before', () => {
+test('the most recent run times are consistent with the next run times across a clock change', () => {
   const half = { cron: '*/30 * * * *', timeZone: BERLIN };
   for (let nowMs: number = AUTUMN[0]; nowMs < AUTUMN[1]; nowMs += 10 * 60_000) {
     const [older, newer] = newestMoments(half, nowMs, 2);
@@ -59,6 +61,6 @@ test.each([
   ['2030-01-01T00:00:00', BERLIN, /is not a valid cron expression/],
   ['0 0 30 2 *', BERLIN, /doesn't match any time in the future/],
   ['0 2 * * *', 'Europe/Berln', /Unknown time zone "Europe\/Berln"/],
-])('%s in %s is refused', (cron, timeZone, message) => {
+])('rejects the expression %s in the time zone %s', (cron, timeZone, message) => {
   expect(() => firstRunAfter({ cron, timeZone }, NOW_MS)).toThrow(message);
 });

@@ -1,15 +1,17 @@
+/** Tests schedules that run at a fixed interval. */
+
 import { expect, test } from 'vitest';
 import { connect } from '../client.ts';
 import { cronOf, newestMoments, nextMoment } from './expression.ts';
 
-test('the runs of an interval are its multiples, even if it does not divide an hour', () => {
+test("an interval runs at multiples of its length, even if that doesn't divide an hour evenly", () => {
   const expression = { cron: cronOf({ every: '7m' }), timeZone: 'UTC' };
   expect(nextMoment(expression, 3_360_000)).toBe(3_780_000);
   expect(nextMoment(expression, 3_359_999)).toBe(3_360_000);
   expect(newestMoments(expression, 3_780_000, 2)).toEqual([3_360_000, 3_780_000]);
 });
 
-test('two clients start each run of an interval once', async () => {
+test('each run of an interval starts only once, even with two clients', async () => {
   await using first = await connect('memory:', { holder: 'first' });
   await using second = await connect(first.backend, { holder: 'second' });
   const runs: number[] = [];
@@ -25,7 +27,7 @@ test.each([
   [{ every: '0s' }, {}, 'whole seconds'],
   [{ every: 'often' }, {}, 'with a unit'],
   [{ every: '1d' }, { timeZone: 'Europe/Berlin' }, 'use a cron expression'],
-])('%o with %o is refused', async (when, options, advice) => {
+])('rejects the interval %o with the options %o', async (when, options, advice) => {
   await using locks = await connect('memory:');
   expect(() => locks.schedule('s', when, () => {}, options)).toThrow(advice);
 });

@@ -1,3 +1,5 @@
+/** Tests `locks.schedule` across several replicas, including takeovers, shutdowns, and deploys. */
+
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { statsOf } from '#support/client-stats.ts';
 import { GOOD_CONDITIONS } from '../../../../../test/suites/simulation/network.ts';
@@ -93,7 +95,7 @@ test('each run starts on one replica, with a higher token than the one before', 
   });
 });
 
-test('replicas send nothing between runs', async () => {
+test('replicas send no requests between runs', async () => {
   for (const locks of [a, b]) start(locks, { cron: '0 * * * *' });
   await until(60);
   const methods = ['open', 'renew', 'apply', 'records', 'queues', 'followHolders'] as const;
@@ -237,7 +239,7 @@ describe('a shutdown', () => {
   test.each([
     ['stop', (schedule: Schedule) => schedule.stop()],
     ['a drain', () => a.close({ drain: '30s' })],
-  ])('through %s lets the current run finish, and starts no other', async (_, stop) => {
+  ])("through %s lets the current run finish, and doesn't start another", async (_, stop) => {
     const schedule = start(a, { callback: takes(5) });
     await until(1);
     await finish(stop(schedule));
@@ -268,7 +270,7 @@ describe('a shutdown', () => {
     expect(started()).toEqual([0, 0]);
   });
 
-  test.each([-1, 1])('ends during an outage that began at second %i', async (second) => {
+  test.each([-1, 1])('finishes during an outage that began at second %i', async (second) => {
     const schedule = start(a, { callback: takes(2) });
     await until(second);
     processOf(a).network.partitioned = true;
@@ -278,7 +280,7 @@ describe('a shutdown', () => {
 });
 
 describe('a new expression', () => {
-  test("applies from now on, and doesn't catch up on the past", async () => {
+  test("applies to future runs, and doesn't catch up on past ones", async () => {
     const schedule = start(a, { cron: '0 * * * *' });
     await until(150);
     await finish(schedule.stop());
@@ -287,7 +289,7 @@ describe('a new expression', () => {
     expect(started()).toEqual([0, 240]);
   });
 
-  test("runs alongside the old one until the old replicas are gone, but doesn't double a run", async () => {
+  test('runs alongside the old expression until the old replicas are gone, without duplicating a run', async () => {
     start(a, { cron: '0,2,3 * * * *' });
     start(b, { cron: '1,2,4 * * * *' });
     await until(300);

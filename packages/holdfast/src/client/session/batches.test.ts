@@ -4,7 +4,7 @@ import { GRANTS, NEVER_ARRIVES, setUp, TTL_MS } from '#support/clients.ts';
 import { LIMITS } from '../../backend/contract.ts';
 import { delay, onMethod } from '../../testing/verdicts.ts';
 
-it('concurrent calls share batches, within the limits of the contract', async () => {
+it("concurrent calls share batches, up to the backend contract's size limits", async () => {
   const { locks, link } = await setUp();
   const apply = vi.spyOn(link, 'apply');
   await Promise.all(Array.from({ length: 300 }, (_, i) => locks.acquire(`l${i}`)));
@@ -29,7 +29,7 @@ it('an operation that is cancelled before it was sent is rejected, and never sen
   expect(await locks.cell('second').get()).toBeUndefined();
 });
 
-it('a session whose batch is never answered ends although its renewals succeed', async () => {
+it('a session is given up if a batch never gets a response, even though its renewals succeed', async () => {
   const { locks, other, link, finish } = await setUp();
   const [released, kept] = [await locks.acquire('a'), await locks.acquire('b')];
   link.inject(onMethod('apply', NEVER_ARRIVES));
@@ -39,7 +39,7 @@ it('a session whose batch is never answered ends although its renewals succeed',
 });
 
 it.each(['goes on', 'has ended'])(
-  'no batch of any primitive has an effect when it arrives again, if its session %s',
+  'a duplicate batch has no effect for any primitive if its session %s',
   async (what) => {
     const { locks, other, backend, link, queues } = await setUp();
     const apply = vi.spyOn(link, 'apply');

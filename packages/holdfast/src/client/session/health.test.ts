@@ -1,4 +1,4 @@
-/** The health check before each renewal. */
+/** Tests the health check that runs before each renewal. */
 import { expect, it, vi } from 'vitest';
 import { setUp, TTL_MS } from '#support/clients.ts';
 import { sleep } from '../../base/clock.ts';
@@ -15,17 +15,20 @@ it.each([
   ['throws', fail, 'unhealthy'],
   ['rejects', async () => fail(), 'unhealthy'],
   ['hangs', () => new Promise<boolean>(() => {}), 'unhealthy'],
-])('a health check that %s', async (_, healthy, reason) => {
-  const { locks, pass } = await setUp({ health: { healthy } });
-  const grant = await locks.acquire('x');
-  await pass(2 * TTL_MS);
-  expect(grant.lossReason).toBe(reason);
-});
+])(
+  'a holder only keeps its lock if its health check passes or is missing: the check %s',
+  async (_, healthy, reason) => {
+    const { locks, pass } = await setUp({ health: { healthy } });
+    const grant = await locks.acquire('x');
+    await pass(2 * TTL_MS);
+    expect(grant.lossReason).toBe(reason);
+  },
+);
 
 it.each([
   [999, true],
   [1_001, false],
-])('a health check may take a sixth of the TTL: %d ms of 6 s', async (ms, isHeld) => {
+])('a health check times out after a sixth of the TTL: %d ms of 6 s', async (ms, isHeld) => {
   const healthy = (): Promise<boolean> => sleep(clock, ms).then(() => true);
   const { locks, clock, pass } = await setUp({ ttl: '6s', health: { healthy } });
   const grant = await locks.acquire('x');
@@ -33,7 +36,7 @@ it.each([
   expect(grant.held).toBe(isHeld);
 });
 
-it('a check that hangs once is repeated in time', async () => {
+it('a health check that hangs once is retried before the lock expires', async () => {
   const healthy = vi.fn(async () => true).mockReturnValueOnce(new Promise(() => {}));
   const { locks, pass } = await setUp({ health: { healthy } });
   expect(await locks.withLock('x', (grant) => pass(2 * TTL_MS).then(() => grant.held))).toBe(true);
@@ -50,7 +53,7 @@ it("an unhealthy process that lost its lock can write, but can't acquire locks u
   await finish(locks.acquire('x'), TTL_MS / 10);
 });
 
-it('a late timer counts as lag of the event loop, and a slow answer does not', async () => {
+it("a late timer counts as event loop lag, but a slow response doesn't", async () => {
   const { locks, link, clock, pass } = await setUp({ health: { loopLag: '200ms' } });
   const { session } = await locks.acquire('x');
   const renewals = link.inject(onMethod('renew', delayResponse(1_500)));

@@ -1,3 +1,5 @@
+/** Tests the error that a call reports when it times out. */
+
 import { expect, test } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { seededRandom } from '../../base/random.ts';

@@ -6,7 +6,7 @@ import { beginEpoch, setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
 import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
 
-it('a client that holds nothing sends nothing after one TTL, and can go on', async () => {
+it('a client without locks stops sending requests after one TTL, and can still acquire locks later', async () => {
   const { locks, link, pass, logged } = await setUp();
   await locks.withLock('a', () => pass(3 * TTL_MS));
   await pass(TTL_MS);
@@ -17,7 +17,7 @@ it('a client that holds nothing sends nothing after one TTL, and can go on', asy
   expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
-it('a client has one session for each TTL, and ends idle ones if there are many', async () => {
+it('a client has one session per TTL, and closes idle sessions if there are too many', async () => {
   const { locks } = await setUp();
   const held = await locks.acquire('held', { ttl: 5_000 });
   const waiting = locks.acquire('held', { ttl: 5_001 });
@@ -28,7 +28,7 @@ it('a client has one session for each TTL, and ends idle ones if there are many'
   expect((await waiting).session.ttlMs).toBe(5_001);
 });
 
-it('a session that cannot be opened does not affect others, and is given up with its last caller', async () => {
+it("a session that can't be opened doesn't affect other sessions, and isn't retried once its callers give up", async () => {
   const { locks, link, pass, finish } = await setUp();
   const grant = await locks.acquire('x');
   const outage = link.inject(onMethod('open', dropRequest()));
@@ -40,7 +40,7 @@ it('a session that cannot be opened does not affect others, and is given up with
   expect([grant.held, outage.hits]).toEqual([true, hits]);
 });
 
-it('`close` ends the session although the first request is lost', async () => {
+it('`close` ends the session even if its first request is lost', async () => {
   const { locks, link, finish, queues } = await setUp();
   await locks.acquire('x');
   link.inject(onMethod('end', dropRequest(), 1));
@@ -57,8 +57,8 @@ it('in a new epoch, a holder has time to stop before its lock is free', async ()
   await finish(other.acquire('x'), TTL_MS / 2);
 });
 
-describe('a lost session that the backend keeps, as after its restart,', () => {
-  it('does not keep its client from the lock', async () => {
+describe('a session that the client has lost but the backend still has, as after a backend restart,', () => {
+  it("doesn't block its own client from acquiring the lock again", async () => {
     const { locks, link, clock, finish } = await setUp({ isBackendTimeStopped: true });
     const { signal } = await locks.acquire('x');
     link.inject(onMethod('end', delay(50)));
@@ -67,7 +67,7 @@ describe('a lost session that the backend keeps, as after its restart,', () => {
     expect(signal.aborted).toBe(true);
   });
 
-  it('keeps its locks until the TTL has passed, so that its work can stop', async () => {
+  it('keeps its locks until the TTL has passed, so that its callbacks have time to stop', async () => {
     const { locks, other, clock, finish } = await setUp({ isBackendTimeStopped: true });
     const grant = await locks.acquire('x');
     clock.skip(TTL_MS - 100);
@@ -89,7 +89,7 @@ it.each(['is lost', 'closes', 'is lost and closes'])(
   },
 );
 
-it('a waiter that closes causes no lock-delay', async () => {
+it("closing a client that's only waiting doesn't trigger the lock delay", async () => {
   const { locks, other, pass, queues } = await setUp();
   await other.acquire('x');
   trackSettlement(locks.acquire('x', { lockDelay: '30s' }));

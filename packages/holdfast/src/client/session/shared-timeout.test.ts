@@ -1,3 +1,5 @@
+/** Tests the timeout that lets many calls share one timer. */
+
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import { SharedTimeout } from './shared-timeout.ts';
@@ -5,7 +7,7 @@ import { SharedTimeout } from './shared-timeout.ts';
 const never = new Promise<string>(() => {});
 
 describe('a shared timeout', () => {
-  it('uses one timer for the calls of a turn, and cancels it with the last answer', async () => {
+  it('uses one timer for calls in the same event loop turn, and cancels it after the last response', async () => {
     const clock = new ManualClock();
     const timeout = new SharedTimeout(clock, 1_000);
     const answers: ((value: string) => void)[] = [];

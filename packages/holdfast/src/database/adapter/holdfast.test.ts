@@ -24,7 +24,7 @@ import { eventually } from '../../testing/waiting.ts';
 import type { DatabaseAdapter } from './contract.ts';
 import { createHoldfast } from './holdfast.ts';
 
-/** A grant whose holder never notices its loss. */
+/** Creates a grant whose holder never notices that it has lost the lock. */
 const held = (token: number, lock: string | string[] = 'a') => ({
   lock,
   token,
@@ -87,7 +87,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     };
   }
 
-  test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
+  test('tests on `memory:` can take turns with the application on one database, and each is still fenced', async () => {
     const { locks, holdfast, open } = await start();
     const takeTurn = async (client: typeof locks) => {
       const guard = open({ locks: client, lock: 'a' });
@@ -106,7 +106,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(holdfast.withFence(stale, write('old'), { lock: 'a' }), 'stale-token');
   });
 
-  test('a wait that ends during the rollback of a conflict reports its own end', async () => {
+  test('a call that times out while a conflict is rolling back reports the timeout, not the conflict', async () => {
     const { open, good } = await start();
     const holdfast = open(
       {},
@@ -121,7 +121,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
-  test('withIdempotencyKey, effects, jobs and schedules are refused, with the databases that have them', async () => {
+  test('withIdempotencyKey, effects, jobs, and schedules fail with an error that names the supported databases', async () => {
     const { holdfast } = await start();
     for (const call of [
       () => holdfast.withIdempotencyKey('a', never),
@@ -143,7 +143,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('slow');
   });
 
-  test('a paused process blocks the next holder only for the idle limit, and writes nothing', async () => {
+  test('a paused process only blocks the next holder until the idle timeout, and its writes are discarded', async () => {
     const { holdfast, open, value } = await start();
     const wake = await stayInside(open({ idleTimeout: '1s', clock: new ManualClock() }));
     await holdfast.withFence(held(2), write('new'));
@@ -151,7 +151,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('new');
   });
 
-  test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
+  test('a hung callback with a serialized grant gives up its row and its connection after the idle timeout', async () => {
     const { locks, open, value } = await start(1);
     const holdfast = open({ idleTimeout: '500ms', lock: 'a' });
     const wake = await stayInside(holdfast, await locks.withLock('a', String));
@@ -160,7 +160,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('new');
   });
 
-  test('two adapters on one pool together leave a connection free', async () => {
+  test('two adapters that share a pool still leave one connection free', async () => {
     const { open, pool } = await start(2);
     const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
     const inUse = await Promise.all(
@@ -169,7 +169,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(inUse).toEqual([1, 1]);
   });
 
-  test('wait, signal and close end the wait for an earlier holder', async () => {
+  test('`waitTimeout`, a signal, and `close` each interrupt the wait for an earlier holder', async () => {
     const { holdfast, open, value } = await start();
     const wake = await stayInside(open());
     const controller = new AbortController();
@@ -188,7 +188,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
   });
 
   test.each(['transaction', 'lockMark'])(
-    'no call hangs with a %s that never answers',
+    "calls don't hang if the adapter's %s never responds",
     async (method) => {
       const { open } = await start();
       await fails(
@@ -207,7 +207,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('tried');
   });
 
-  test('close rolls back running work at once', async () => {
+  test('`close` immediately rolls back running transactions', async () => {
     const { holdfast, open, value } = await start();
     const wake = await stayInside(holdfast);
     await holdfast.close();
@@ -216,7 +216,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('new');
   });
 
-  test('nested calls of more callers than connections all finish, also as the first calls', async () => {
+  test('nested calls all finish when there are more callers than connections, even on first use', async () => {
     const { holdfast } = await start(3);
     const calls = [1, 2, 3, 4, 5].map((id) =>
       holdfast.withLock(
@@ -227,7 +227,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await Promise.all(calls)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test('a nested call that waits for the row or the only connection of its caller fails', async () => {
+  test("a nested call fails with `deadlock` if it needs its caller's row or only connection", async () => {
     const { holdfast, open } = await start();
     await fails(
       holdfast.withFence(held(1), async () => await holdfast.withFence(held(1), nothing)),
@@ -269,7 +269,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('stored');
   });
 
-  test('a conflict is repeated before the work, but the work never runs twice', async () => {
+  test('retries a conflict that happens before the callback starts, but never runs the callback twice', async () => {
     const { good, open } = await start();
     const busy = new HoldfastError('conflict', 'busy');
     let [attempts, runs] = [0, 0];
@@ -296,14 +296,14 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(runs).toBe(2);
   });
 
-  test('a refusal at one of several names raises no mark', async () => {
+  test('no high-water mark advances if the token is rejected for one of several locks', async () => {
     const { holdfast } = await start();
     await holdfast.fence(held(9, 'b'));
     await fails(holdfast.withFence(held(5, ['a', 'b', 'c']), nothing), 'stale-token');
     await holdfast.withFence(held(1, ['c', 'a']), nothing);
   });
 
-  test('the first backend ID is pinned for all names, and its row blocks no other holder', async () => {
+  test("the first backend ID is pinned for all locks, and the pin's row doesn't block other holders", async () => {
     const { holdfast, open } = await start();
     const of = (backendId: string, lock: string) => ({ ...held(1, lock), backendId });
     const wake = await stayInside(holdfast, of('first', 'a'));
@@ -318,7 +318,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await wake();
   });
 
-  test('a reader cannot write, and is refused if the adapter cannot ensure that', async () => {
+  test("a reader can't write, and is rejected if the adapter can't enforce that", async () => {
     const { holdfast, open } = await start();
     const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
     await holdfast.withFence(reader, (tx) => readNote(tx, 'a'));
@@ -341,7 +341,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(error)));
   });
 
-  test('unused marks are forgotten, and every guard still refuses their tokens', async () => {
+  test('unused high-water marks are pruned, and every guard still rejects tokens older than them', async () => {
     const { holdfast, open, countRows } = await start();
     const clock = new ManualClock();
     await open({ clock }).fence(
@@ -359,7 +359,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await holdfast.fence(held(3, 'used'));
   });
 
-  test('a sweep keeps a mark that was raised after it was listed', async () => {
+  test('pruning keeps a high-water mark that advanced after it was selected for deletion', async () => {
     const { holdfast, good, open, countRows } = await start();
     const clock = new ManualClock();
     await open({ clock }).fence(held(1, ['a', 'b', 'c']));
@@ -371,7 +371,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(holdfast.fence(held(8)), 'stale-token');
   });
 
-  test('opening refuses an adapter that does not commit, or does not roll back', async () => {
+  test('opening rejects an adapter that does not commit, or does not roll back', async () => {
     const { good, pool } = await start();
     const faults: (typeof good.transaction)[] = [
       (body) => body(pool),
@@ -384,7 +384,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     }
   });
 
-  test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {
+  test("a transaction can't commit after a rollback to a savepoint has released a joined lock", async () => {
     const { holdfast, value } = await start();
     const call = holdfast.withLock('a', async (tx) => {
       await tx.query('savepoint s');
@@ -396,7 +396,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBeUndefined();
   });
 
-  test('an incomplete adapter and a damaged mark are refused', async () => {
+  test('rejects an incomplete adapter and a corrupt high-water mark', async () => {
     const { holdfast, good, pool } = await start();
     const missing = undefined as never;
     await expect(createHoldfast({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');

@@ -1,3 +1,8 @@
+/**
+ * Tests the guard on a real MongoDB server, especially how a successor aborts an older holder's
+ * transaction.
+ */
+
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -22,7 +27,7 @@ import { ManualClock } from '../../base/clock.ts';
 import { connect, type LockClient } from '../../index.ts';
 import { createHoldfast } from './index.ts';
 
-/** Far below the minute after which MongoDB itself ends a transaction. */
+/** Much shorter than the one minute after which MongoDB aborts a transaction by itself. */
 const SOON = { waitTimeout: '10s' } as const;
 const BEYOND_GRACE = { waitTimeout: '2s' } as const;
 const ENDLESS = { $where: 'sleep(50000) || true' };
@@ -43,7 +48,10 @@ async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const counters = client.db().collection<{ count: number }>('counters');
   const add = async (session: ClientSession, count = 1): Promise<void> =>
     void (await counters.updateOne({}, { $inc: { count } }, { session }));
-  /** Starts a call whose work adds 100 and then waits. The result resumes it, and tells how it has ended. */
+  /**
+   * Starts a call whose callback adds 100 and then waits. The returned function resumes it and
+   * reports whether it committed.
+   */
   const stall = async (
     call: (work: (session: ClientSession) => Promise<void>) => Promise<unknown>,
   ) => {
@@ -101,7 +109,7 @@ function failNext(command: string, data: object): Promise<unknown> {
 }
 
 describe.skipIf(!installed('mongod'))(
-  'MongoDB with only the role readWrite',
+  'MongoDB with only the readWrite role',
   { timeout: 45_000 },
   () => {
     beforeAll(async () => {
@@ -150,14 +158,17 @@ describe.skipIf(!installed('mongod'))(
         { w: 0, readPreference: 'secondary', readConcernLevel: 'available', retryWrites: false },
       ],
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
-    ])('a successor ends an older holder between operations, with %s', async (_, settings) => {
-      const [old, next] = [await open({}, settings), await open({}, settings)];
-      const resume = await old.stall((work) => old.holdfast.withFence(held(1), work));
-      await next.holdfast.withFence(held(2), next.add, SOON);
-      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
-    });
+    ])(
+      "a successor aborts an older holder's transaction between operations, with %s",
+      async (_, settings) => {
+        const [old, next] = [await open({}, settings), await open({}, settings)];
+        const resume = await old.stall((work) => old.holdfast.withFence(held(1), work));
+        await next.holdfast.withFence(held(2), next.add, SOON);
+        expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+      },
+    );
 
-    test('a successor ends an older holder within an operation', async () => {
+    test("a successor aborts an older holder's transaction in the middle of an operation", async () => {
       const [old, next] = [await open(), await open()];
       const ended = old.holdfast
         .withFence(held(1), (session) => old.counters.findOne(ENDLESS, { session }))
@@ -167,7 +178,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await ended).toMatchObject({ name: 'HoldfastError', outcome: 'rejected' });
     });
 
-    test('a successor ends a holder whose lock has joined', async () => {
+    test('a successor aborts a transaction that took the lock through a joined call', async () => {
       const [old, next] = [await open(), await open()];
       const resume = await old.stall((work) =>
         old.holdfast.withLock('a', (tx) => old.holdfast.withLock('b', work, { tx })),
@@ -176,7 +187,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
-    test('a joining lock ends an older holder without losing its own transaction', async () => {
+    test("a joined call aborts an older holder's transaction without losing its own", async () => {
       const [old, next] = [await open(), await open()];
       const resume = await old.stall((work) => old.holdfast.withFence(held(1, 'b'), work));
       const work = vi.fn((tx: ClientSession) => next.holdfast.withLock('b', next.add, { tx }));
@@ -184,7 +195,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount(), work.mock.calls.length]).toEqual(['failed', 1, 1]);
     });
 
-    test('fence ends an older holder, both in transactions of the application', async () => {
+    test("`fence` aborts an older holder when both use the application's own transactions", async () => {
       const { holdfast, stall, add, inOwnTransaction } = await open();
       const fenced = (token: number, work: typeof add) =>
         inOwnTransaction((tx) => holdfast.fence(held(token), { tx }).then(() => work(tx)));
@@ -194,7 +205,7 @@ describe.skipIf(!installed('mongod'))(
     });
 
     test.each(['one lock', 'several locks', 'its own transaction'])(
-      "a successor with %s ends a holder whose own transaction is the database's first to pin the backend ID",
+      'a successor with %s aborts a holder whose own transaction is the first to pin the backend ID',
       async (way) => {
         const [old, next] = [await open(), await open()];
         const fenced = async ({ holdfast, inOwnTransaction }: typeof old, work: typeof old.add) => {
@@ -211,7 +222,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test('its record is no retryable write, with which the next commit of that session could conflict', async () => {
+    test("the session record isn't a retryable write, which could conflict with the session's next commit", async () => {
       const { holdfast, client } = await open();
       const numbers: unknown[] = [];
       client.on('commandStarted', ({ command }) => {
@@ -235,7 +246,7 @@ describe.skipIf(!installed('mongod'))(
     test('a holder survives a newer token of another backend', async () => {
       const holder = await open();
       const resume = await holder.stall((work) => holder.holdfast.withLock('a', work));
-      // Only the backend of a test gets past the pinned backend ID.
+      // Only a test backend is exempt from the check of the pinned backend ID.
       await using foreign = await connect(openTestBackend());
       const other = await open({ locks: foreign });
       for (let count = 0; count < 5; count++) await foreign.withLock('a', nothing);
@@ -243,7 +254,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await resume()).toBe('committed');
     });
 
-    test('a stale grant does not end even an older one', async () => {
+    test("a stale grant can't abort another transaction, even one with an older token", async () => {
       const { holdfast, stall, inOwnTransaction } = await open();
       await holdfast.withFence(held(9), nothing);
       const resume = await stall((work) =>
@@ -254,7 +265,7 @@ describe.skipIf(!installed('mongod'))(
     });
 
     test.each(['idle', 'busy'])(
-      'a paused successor spares the next transaction of a reused session that is %s',
+      "a paused successor doesn't abort the next transaction on a reused session that is %s",
       async (state) => {
         const [old, next] = [await open(), await open()];
         let id: unknown;
@@ -293,7 +304,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test('aborts a frozen transaction without a token after its idle timeout, even for a writer of its documents', async () => {
+    test('aborts a frozen transaction that has no token after its idle timeout, even for a caller that only writes the same documents', async () => {
       // The timers of this guard never fire, as in a frozen process.
       const [frozen, next] = [
         await open({ clock: new ManualClock(), idleTimeout: '1s' }),
@@ -315,7 +326,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
-    test('a call takes few commands, and leaves no record of its own', async () => {
+    test("a call sends only a few commands, and doesn't leave a session record of its own", async () => {
       const { holdfast, commands } = await open({ idleTimeout: '1h' });
       for (let index = 0; index < 30; index++) await holdfast.withLock(`${index}`, nothing);
       const sessions = root.db().collection('holdfast_sessions');
@@ -404,9 +415,9 @@ describe.skipIf(!installed('mongod'))(
       expect([runs, await readCount()]).toEqual([2, 1]);
     });
 
-    test('a transaction that expires within an operation is reported as rolled back', async () => {
+    test('a transaction that expires in the middle of an operation is reported as rolled back', async () => {
       const { holdfast, counters } = await open();
-      // This test is about the server's limit, and would otherwise take more than a minute.
+      // Lower the server's transaction time limit, or this test would take more than a minute.
       const setLimit = async (seconds: number) =>
         void (await root
           .db('admin')
@@ -422,7 +433,7 @@ describe.skipIf(!installed('mongod'))(
       ['findAndModify', { errorCode: 290 }],
       ['findAndModify', { closeConnection: true }],
       ['commitTransaction', { errorCode: 251 }],
-    ])('the guard repeats its own %s after %j', async (command, fault) => {
+    ])('the guard retries its own %s after %j', async (command, fault) => {
       await failNext(command, fault);
       const { holdfast } = await open();
       await failNext(command, fault);
@@ -436,35 +447,39 @@ describe.skipIf(!installed('mongod'))(
       ['weak concerns', { w: 0, readPreference: 'secondary', readConcernLevel: 'available' }],
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
       ['the strict API', { serverApi: { version: '1', strict: true } }],
-    ])('jobs rely only on what a majority has, and wait briefly, with %s', async (_, settings) => {
-      const { holdfast, client, add } = await open({}, settings);
-      const concerns = new Set<string>();
-      client.on('commandStarted', ({ command, commandName }) => {
-        const { autocommit, readConcern, writeConcern, maxTimeMS } = command;
-        if (autocommit === false || !/jobs|effects/.test(command[commandName])) return;
-        concerns.add(JSON.stringify(writeConcern ? { ...writeConcern, maxTimeMS } : readConcern));
-      });
-      const jobs = holdfast.defineJob('a', (_, job) =>
-        job.effect('a', nothing, { payload: null, store: add }),
-      );
-      await jobs.enqueue(undefined, { id: 'a' });
-      await jobs.enqueueAndWait(undefined, { id: 'a' });
-      expect([...concerns].sort()).toEqual([
-        '{"level":"majority"}',
-        // The worker's poll. A snapshot only contains writes that a majority has, too.
-        '{"level":"snapshot"}',
-        '{"w":"majority","j":true,"maxTimeMS":1000}',
-      ]);
-      await jobs.enqueueAndWait(undefined, { id: 'b', orderingKey: 'k', delay: 1 });
-      expect(await root.db().collection('holdfast_jobs').findOne()).toMatchObject({
-        state: 'completed',
-        due_at: expect.any(Date),
-      });
-      expect(await readCount()).toBe(1);
-    });
+    ])(
+      'jobs only rely on majority-committed data, and limit each wait for a majority, with %s',
+      async (_, settings) => {
+        const { holdfast, client, add } = await open({}, settings);
+        const concerns = new Set<string>();
+        client.on('commandStarted', ({ command, commandName }) => {
+          const { autocommit, readConcern, writeConcern, maxTimeMS } = command;
+          if (autocommit === false || !/jobs|effects/.test(command[commandName])) return;
+          concerns.add(JSON.stringify(writeConcern ? { ...writeConcern, maxTimeMS } : readConcern));
+        });
+        const jobs = holdfast.defineJob('a', (_, job) =>
+          job.effect('a', nothing, { payload: null, store: add }),
+        );
+        await jobs.enqueue(undefined, { id: 'a' });
+        await jobs.enqueueAndWait(undefined, { id: 'a' });
+        expect([...concerns].sort()).toEqual([
+          '{"level":"majority"}',
+          // This is the worker's poll. Like a majority read, a snapshot only contains writes that a
+          // majority has.
+          '{"level":"snapshot"}',
+          '{"w":"majority","j":true,"maxTimeMS":1000}',
+        ]);
+        await jobs.enqueueAndWait(undefined, { id: 'b', orderingKey: 'k', delay: 1 });
+        expect(await root.db().collection('holdfast_jobs').findOne()).toMatchObject({
+          state: 'completed',
+          due_at: expect.any(Date),
+        });
+        expect(await readCount()).toBe(1);
+      },
+    );
 
     test.each(['counters', 'holdfast_idempotency_keys'])(
-      'withIdempotencyKey is repeated if its transaction expires during a write to %s',
+      'withIdempotencyKey retries if its transaction expires during a write to %s',
       async (name) => {
         const { holdfast, add } = await open();
         await failNext('update', { errorCode: 290, namespace: `test.${name}` });
@@ -473,7 +488,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test('a user who may not create indexes gets the commands, and cannot end the job of another user', async () => {
+    test("a restricted user is told how to create the indexes, and can't abort another user's job", async () => {
       const actions = ['find', 'insert', 'update', 'remove', 'listIndexes'];
       await root.db().command({
         createRole: 'rows',
@@ -499,7 +514,7 @@ describe.skipIf(!installed('mongod'))(
       await resume();
     });
 
-    test('a driver that numbers its transactions differently is refused', async () => {
+    test('a driver that numbers its transactions differently is rejected', async () => {
       const { startTransaction } = ClientSession.prototype;
       vi.spyOn(ClientSession.prototype, 'startTransaction').mockImplementation(function (
         this: ClientSession,

@@ -1,3 +1,5 @@
+/** Tests that Mongoose writes can't escape a guarded transaction. */
+
 import { Mongoose } from 'mongoose';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -13,7 +15,7 @@ const fail = () => Promise.reject(FAILURE);
 
 let server: Mongo;
 
-/** The model and the second session exist before the guard. */
+/** Creates the model and a second session before it opens the guard. */
 async function open({ hasStorage = true } = {}) {
   const mongoose = new Mongoose();
   mongoose.set('transactionAsyncLocalStorage', hasStorage);
@@ -74,7 +76,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   afterAll(() => server?.stop());
 
   test.each(Object.keys(EXITS))(
-    'a write through %s is refused in the work, and after failed work',
+    'a write through %s is rejected both inside the callback and after the callback fails',
     async (name) => {
       const scene = await open();
       const write = async () => await EXITS[name]!(scene);
@@ -93,7 +95,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     },
   );
 
-  test('without the storage, a forgotten session is refused instead of waiting for its own transaction', async () => {
+  test('without `transactionAsyncLocalStorage`, a query that omits the session is rejected instead of deadlocking', async () => {
     const { holdfast, Order } = await open({ hasStorage: false });
     const call = holdfast.withLock('a', async (session) => {
       await Order.updateOne({}, { count: 1 }, { session });
@@ -117,7 +119,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     },
   );
 
-  test('other requests write freely during the work, and its own tasks after the commit', async () => {
+  test('other requests can write while the callback runs, and its own tasks can write after the commit', async () => {
     const { holdfast, Order, connection, countPaid } = await open();
     const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const request = started.promise
@@ -148,7 +150,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     },
   );
 
-  test('a document of failed work is not saved without its session', async () => {
+  test("a document from a rolled-back transaction can't be saved later without its session", async () => {
     const { holdfast, order, countPaid } = await open();
     await expect(
       holdfast.withLock('a', (session) => order.set(PAID).save({ session }).then(fail)),
@@ -160,7 +162,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     expect(await countPaid()).toBe(0);
   });
 
-  test('of four simultaneous payments, none succeeds while its order stays unpaid', async () => {
+  test('none of four concurrent payments reports success while its order stays unpaid', async () => {
     const { holdfast, Order, order: counter, countPaid } = await open();
     const orders = await Order.create([{}, {}, {}, {}]);
     const allSaved = Promise.withResolvers<void>();
@@ -192,7 +194,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     expect([await countPaid(), charges]).toEqual([4, 4]);
   });
 
-  test('after a write conflict in store, the error says to reload the documents', async () => {
+  test('after a write conflict in `store`, the error says to reload the documents', async () => {
     const { holdfast, Order, order, countPaid } = await open();
     const counter = await Order.create({ count: 0 });
     const raise = () => Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });
@@ -229,7 +231,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
       'keeps its storage elsewhere',
       (mongoose) => Reflect.deleteProperty(mongoose, 'transactionAsyncLocalStorage'),
     ],
-  ])('a Mongoose that %s is refused', async (_, change) => {
+  ])('rejects a Mongoose instance that %s', async (_, change) => {
     const { mongoose, locks } = await open();
     change(mongoose);
     await expect(createHoldfast(mongoose, { locks })).rejects.toMatchObject({

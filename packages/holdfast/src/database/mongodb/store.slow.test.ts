@@ -8,7 +8,7 @@ import { CODES } from './errors.ts';
 import { createHoldfast } from './index.ts';
 
 test.skipIf(!installed('mongod'))(
-  'an effect finishes although a majority needs more than a second for each write',
+  'an effect finishes even if each write takes more than a second to reach a majority',
   { timeout: 180_000 },
   async () => {
     await using primary = await startMongo();
@@ -28,7 +28,8 @@ test.skipIf(!installed('mongod'))(
     const hasJoined = async () =>
       (await admin.command({ replSetGetStatus: 1 })).writeMajorityCount === 2;
     await eventually(hasJoined, 'the vote of the secondary', 60_000);
-    // On an idle server, the majority would catch up before a write is repeated.
+    // Keep the server busy. On an idle server, the majority would catch up before a write is
+    // retried.
     const traffic = client.db().collection('traffic', { writeConcern: { w: 1 } });
     const timer = setInterval(() => traffic.insertOne({}).catch(() => {}), 50);
     onTestFinished(() => clearInterval(timer));
@@ -38,13 +39,14 @@ test.skipIf(!installed('mongod'))(
 );
 
 test.skipIf(!installed('mongod'))(
-  'a long list of jobs is stored although the server ends each write after 120 documents',
+  'a long list of jobs is enqueued even if the server aborts each write after 120 documents',
   { timeout: 280_000 },
   async () => {
     await using server = await startMongo();
     await using client = new MongoClient(server.url);
     await using holdfast = await createHoldfast(client.db(), { log() {} });
-    // A busy server reaches the time limit of a write in its middle. Counting documents does that on any machine.
+    // On a busy server, a write can time out halfway through. We simulate that on any machine by
+    // failing after a fixed number of documents.
     const { bulkWrite } = Collection.prototype;
     const spy = vi.spyOn(Collection.prototype, 'bulkWrite');
     onTestFinished(() => spy.mockRestore());

@@ -25,12 +25,12 @@ import { createHoldfast } from './index.ts';
 
 useShop();
 
-/** Shorter than the idle limit, so that the server does not end the holder by itself. */
+/** Shorter than the idle timeout, so that the server doesn't kill the holder by itself. */
 const waitTimeout = '8s';
 const BEYOND_GRACE = '1500ms';
 const KILL = /\bkill\b|^call /;
 
-/** A client of the ordinary user, by default with a pool of one. */
+/** Opens a client as the unprivileged user. Its pool has one connection by default. */
 async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
   const orm = await MYSQL_ORMS[name]!(url, poolSize);
   onTestFinished(async () => void (await orm.close().catch(() => {})));
@@ -72,7 +72,7 @@ async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
   return { holdfast, sell, hold, withFence, fence };
 }
 
-/** Pauses a pool before each statement for which `isDue` holds. */
+/** Pauses a pool before each statement for which `isDue` returns true. */
 function pauseWhen(isDue: (text: string) => boolean) {
   const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   async function intercept(text: string): Promise<void> {
@@ -84,7 +84,7 @@ function pauseWhen(isDue: (text: string) => boolean) {
 }
 
 describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', (name) => {
-  it('ends an older holder within a statement', async () => {
+  it('kills an older holder in the middle of a statement', async () => {
     const [holder, successor] = [await open(name), await open(name)];
     const { lock, old, next } = await takeGrants();
     const finish = await holder.hold((work) => holder.withFence(old, lock, work), 'do sleep(12)');
@@ -92,9 +92,10 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
     expect([await finish(), await customers()]).toEqual([false, ['next']]);
   }, 60_000);
 
-  it('ends a fenced transaction of the application', async () => {
+  it('kills a transaction that the application began and fenced itself', async () => {
     await admin.query('drop procedure if exists holdfast_end_holder');
-    // Prisma prepares every statement, and MySQL cannot prepare this one. Its users take it from the reference.
+    // Prisma prepares every statement, and MySQL can't prepare the one that creates this procedure.
+    // So we copy it from the reference docs, as Prisma users have to.
     if (name === 'Prisma' && product === 'MySQL') {
       const page = readFileSync(
         new URL('../../../../../docs/reference/databases.md', import.meta.url),
@@ -102,7 +103,8 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
       );
       await admin.query(/create procedure holdfast_end_holder[^`]+/.exec(page)![0]);
     }
-    // Prisma would end its own transaction after five seconds, so the holder always uses mysql2.
+    // Prisma would roll back its own transaction after five seconds, so the holder always uses
+    // mysql2.
     const [holder, successor] = [await open(), await open(name)];
     const { lock, old, next } = await takeGrants();
     const finish = await holder.hold((work) => holder.fence(old, lock, work));
@@ -113,7 +115,7 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
 
 describe.skipIf(lacking)('a successor', () => {
   it.each(['withFence', 'fence', 'join'] as const)(
-    'ends an idle holder when it wants to %s',
+    'kills an idle holder when it wants to %s',
     async (way) => {
       const [holder, { holdfast, sell, ...successor }] = [await open(), await open('mysql2', 2)];
       const { lock, old, next } = await takeGrants();
@@ -129,7 +131,7 @@ describe.skipIf(lacking)('a successor', () => {
   );
 
   it.each(['withFence', 'fence', 'withLock'] as const)(
-    "uses %s to end a holder whose own transaction is the database's first to pin the backend ID",
+    'uses %s to kill a holder whose own transaction is the first to pin the backend ID',
     async (way) => {
       const holder = await open();
       const { holdfast, sell, ...successor } = await open('mysql2', way === 'fence' ? 2 : 1);
@@ -142,7 +144,7 @@ describe.skipIf(lacking)('a successor', () => {
     },
   );
 
-  it('ends that first holder even while calls for other locks are waiting for the backend ID', async () => {
+  it("kills the holder that's pinning the backend ID, even while calls for other locks wait for that pin", async () => {
     const holder = await open();
     const { holdfast, sell } = await open('mysql2', 10);
     await admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
@@ -155,7 +157,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect([await finish(), await customers()]).toEqual([false, ['next']]);
   });
 
-  it('ends a holder that has joined the lock', async () => {
+  it('kills a holder that took the lock through a joined call', async () => {
     const pause = pauseWhen((text) => text.startsWith('commit') && hasRunCallback);
     let hasRunCallback = false;
     const [{ holdfast }, successor] = [await guardPool({}, pause.intercept), await open()];
@@ -173,7 +175,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect(await customers()).toEqual(['next']);
   });
 
-  it('ends a holder that is paused in the middle of `fence`', async () => {
+  it("kills a holder that's paused in the middle of `fence`", async () => {
     let isFencing = false;
     const pause = pauseWhen((text) => isFencing && text.endsWith('for update'));
     const [{ holdfast, pool }, successor] = [await guardPool({}, pause.intercept), await open()];
@@ -188,7 +190,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect(await fencing).toMatchObject({ code: 'unavailable' });
   });
 
-  it('spares a newer or equal holder, one of another backend, and one of another user', async () => {
+  it("doesn't kill a holder with a newer or equal token, another backend, or another user", async () => {
     const [holder, rival] = [await open(), await open('mysql2', 4)];
     await admin.query("create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'");
     const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
@@ -198,7 +200,8 @@ describe.skipIf(lacking)('a successor', () => {
     while ((await other.withLock(lock, (grant) => grant.token)) < token);
     const finish = await holder.hold((work) => holder.withFence(next, lock, work));
     await rival.holdfast.withLock('a', () => {});
-    // The rival remembers the pin. Without it in the table, the other backend gets as far as the mark too.
+    // The rival has cached the pinned backend ID. Removing the pin from the table lets the other
+    // backend reach the high-water mark too.
     const unpin = () =>
       admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
     onTestFinished(async () => void (await unpin()));
@@ -220,7 +223,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect([await finish(), await customers()]).toEqual([true, ['holder']]);
   });
 
-  it('ends no holder if its own grant is stale', async () => {
+  it("doesn't kill any holder if its own grant is stale", async () => {
     const { holdfast, pool } = await guardPool();
     const { lock, old, next, last } = await takeGrants();
     await holdfast.fence(last, { lock });
@@ -236,7 +239,7 @@ describe.skipIf(lacking)('a successor', () => {
     ['fence', 'commit'],
     ['fence', 'rollback'],
   ])(
-    'spares a connection that moves on just before the kill, after %s and %s',
+    "doesn't kill a connection that moves on just before the kill, after %s and %s",
     async (way, end) => {
       const pause = pauseWhen((text) => KILL.test(text));
       const successor = await guardPool({ connectionLimit: 1 }, pause.intercept);
@@ -263,12 +266,13 @@ describe.skipIf(lacking)('a successor', () => {
     },
   );
 
-  it('spares the connection that has the id of the holder after a restart', async () => {
+  it("doesn't kill an unrelated connection that reuses the holder's ID after a restart", async () => {
     const { holdfast, pool } = await guardPool({ connectionLimit: 1 });
     const { lock, old, next } = await takeGrants();
     await holdfast.fence(old, { lock });
     const tx = await pool.getConnection();
-    // A prepared transaction keeps its uncommitted mark through the restart, as a long rollback does for a while.
+    // A prepared transaction keeps its uncommitted high-water mark across the restart, which
+    // simulates a long rollback.
     await tx.query("xa start 'holder'");
     await holdfast.fence(old, { tx, lock });
     await tx.query("xa end 'holder'");

@@ -43,7 +43,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   }, 60_000);
   afterAll(() => orm.close());
 
-  it('refuses statements that commit by themselves', async () => {
+  it('rejects statements that cause an implicit commit', async () => {
     for (const text of [
       'commit',
       'begin',
@@ -77,7 +77,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual(["it's; commit"]);
   });
 
-  it('sends nothing after a deadlock, although the work has queued it and caught the error', async () => {
+  it("doesn't send queued statements after a deadlock, even if the callback catches the error", async () => {
     const work = async (tx: unknown): Promise<void> => {
       const other = await admin.getConnection();
       // InnoDB rolls back the transaction with fewer changes.
@@ -95,7 +95,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers(), 'control').toEqual(['queued']);
   });
 
-  it('stores nothing after its connection was killed, or after its end', async () => {
+  it('stores nothing after its connection is killed, or after it has finished', async () => {
     const killed = holdfast.withLock('a', async (tx) => {
       await sell(tx);
       await orm.raw(tx, `do get_lock('${name}', 0)`);
@@ -109,7 +109,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual([]);
   });
 
-  it('reports a lost connection as such, although the client wraps the error', async () => {
+  it('recognizes a lost connection even if the client wraps the error', async () => {
     const killed = holdfast
       .withLock('a', (tx) => orm.raw(tx, 'do sleep(40)'))
       .catch((error) => error);
@@ -120,7 +120,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await killed).toMatchObject({ name: 'HoldfastError', code: 'unavailable' });
   });
 
-  it('ends the running statement at the time limit', async () => {
+  it('cancels the running statement when it times out', async () => {
     const hung = holdfast.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, 'do sleep(50)')), {
       holdTimeout: '300ms',
     });
@@ -131,12 +131,13 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual(['bob']);
   });
 
-  it('outlives `idleTimeout` while the work awaits, but not while the process is paused', async () => {
+  it('outlives `idleTimeout` while the callback awaits, but not while the process is paused', async () => {
     const hasty = await reopen({ idleTimeout: '1s' });
     await hasty.withLock('a', (tx) => pause(1_300).then(() => sell(tx)));
     const paused = hasty.withLock('a', async (tx) => {
       await sell(tx, 'paused');
-      // The other process waits for the mark, and this one waits for the other.
+      // The child process waits for the high-water mark's row, while this process is blocked
+      // waiting for the child.
       const program = `const c = require('mysql2').createConnection('${server.url}');
         c.query('select * from holdfast_marks for update', (error) => process.exit(error ? 1 : 0))`;
       execFileSync(process.execPath, ['-e', program], { timeout: 8_000 });
@@ -146,7 +147,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual(['ann', 'bob']);
   });
 
-  it('gives the connection its settings back', async () => {
+  it("restores the connection's settings afterward", async () => {
     const single = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await single.close()));
     const settings = record(
@@ -164,7 +165,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(after).toBe(before);
   });
 
-  // With MikroORM, no lock can join.
+  // MikroORM doesn't support joining a lock to a running transaction.
   it.skipIf(name === 'MikroORM')(
     'sees the newest rows under a joined lock, and commits both or neither',
     async () => {
@@ -183,7 +184,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     },
   );
 
-  it('fences a transaction of the application, unless its snapshot misses a commit', async () => {
+  it("fences the application's own transaction, unless its snapshot is missing a commit", async () => {
     const lock = `own/${name}`;
     const [old, next] = [await locks.withLock(lock, String), await locks.withLock(lock, String)];
     const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
@@ -208,7 +209,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
 });
 
 describe.skipIf(lacking)('the guard', () => {
-  it('refuses a table without transactions, with the remedy', async () => {
+  it("rejects a table whose engine doesn't support transactions, and suggests a fix", async () => {
     await admin.query('create table visits (id int) engine = MyISAM');
     onTestFinished(async () => void (await admin.query('drop table visits')));
     await expect(createHoldfast(admin)).rejects.toMatchObject({
@@ -233,7 +234,7 @@ describe.skipIf(lacking)('the guard', () => {
     expect(await holdfast.defineJob('a', () => 1).enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
-  it('forgets unused marks, and still refuses their tokens', async () => {
+  it('prunes unused high-water marks, and still rejects tokens older than them', async () => {
     const holdfast = await createHoldfast(admin, { locks, markRetention: '200ms' });
     onTestFinished(() => holdfast.close());
     const old = await locks.withLock('unused', String);
@@ -260,7 +261,7 @@ describe.skipIf(lacking)('the guard', () => {
     expect(await customers()).toEqual(['ann', 'ann', 'bob', 'bob']);
   });
 
-  it('keeps the connection from the work', async () => {
+  it("doesn't let the callback commit, release, or otherwise control the connection", async () => {
     await (await createHoldfast(admin, { locks })).withLock('a', async (tx) => {
       for (const method of [
         'commit',
@@ -282,7 +283,7 @@ describe.skipIf(lacking)('the guard', () => {
     ['Kysely', (tx) => tx.selectFrom('stock').selectAll().stream()],
     ['Knex', (tx) => tx('stock').stream()],
     ['TypeORM', (tx) => tx.queryRunner.stream('select * from stock')],
-  ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
+  ])('rejects a stream of %s, which would block the transaction', async (name, stream) => {
     const orm = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
     const holdfast = await createHoldfast(orm.client, { locks });
@@ -293,7 +294,7 @@ describe.skipIf(lacking)('the guard', () => {
     await holdfast.withLock('a', (tx) => orm.raw(tx, 'do 1'));
   });
 
-  it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
+  it('runs `afterCommit` after releasing the connection and the lock, and rethrows its error', async () => {
     const orm = await MYSQL_ORMS.Sequelize!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
     const holdfast = await createHoldfast(orm.client, { locks });
@@ -306,7 +307,7 @@ describe.skipIf(lacking)('the guard', () => {
     );
   });
 
-  it('commits a run once, although the server crashes during it', async () => {
+  it('commits a scheduled run exactly once, even if the server crashes during it', async () => {
     const holdfast = await createHoldfast(admin, { locks });
     onTestFinished(() => holdfast.close());
     let runs = 0;

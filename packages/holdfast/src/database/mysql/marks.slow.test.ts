@@ -25,7 +25,7 @@ const sell = (tx: PoolConnection) => tx.query("insert into sales (customer) valu
 const newNames = (length: number) => Array.from({ length }, () => randomUUID());
 
 it.skipIf(lacking)(
-  'a short `waitTimeout` does not limit how long the work waits for its rows',
+  "a short `waitTimeout` doesn't limit how long the callback waits for its own rows",
   async () => {
     const { holdfast, pool } = await guardPool();
     const readLimit = async (from: Pick<PoolConnection, 'query'>) =>
@@ -37,7 +37,7 @@ it.skipIf(lacking)(
 );
 
 describe.skipIf(lacking)('other locks and ids are not blocked', () => {
-  /** In an empty table, a gap covers many keys. */
+  /** Opens a guard with empty tables, where a single InnoDB gap lock would cover many keys. */
   async function openEmpty() {
     await admin.query('drop table if exists holdfast_marks, holdfast_idempotency_keys');
     const { holdfast, pool } = await guardPool();
@@ -51,7 +51,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     return { holdfast, pool, useOthers };
   }
 
-  it('by a fenced transaction of the application', async () => {
+  it('by a transaction that the application fenced itself', async () => {
     const { holdfast, pool, useOthers } = await openEmpty();
     const { lock, old } = await takeGrants();
     const tx = await pool.getConnection();
@@ -60,7 +60,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     await useOthers();
   });
 
-  it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
+  it('by a caller that waited to insert the same row as a transaction that rolled back', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const { lock, old, next } = await takeGrants();
     const [missed, inserted, gaveWay] = [
@@ -90,7 +90,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     await expect(holdfast.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('by a withIdempotencyKey call that waited for another one, which was rolled back', async () => {
+  it('by a withIdempotencyKey call that waited for another call that rolled back', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const racer = await guardPool();
     let racing: Promise<unknown> | undefined;
@@ -108,7 +108,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
 
 describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
   ['latin1', { charset: 'latin1' }],
-  ['utf8 of three bytes', { charset: 'utf8' }],
+  ['three-byte utf8', { charset: 'utf8' }],
   ['bytes', { charset: 'binary' }],
   ['no typeCast', { typeCast: false }],
   ['a typeCast that parses JSON', { typeCast: (_, next) => parseIfJson(next()) }],
@@ -192,7 +192,7 @@ function parseIfJson(value: unknown): unknown {
 }
 
 describe.skipIf(lacking)('the guard', () => {
-  it('refuses a client that hides the values of its rows', async () => {
+  it("rejects a client that doesn't return the values of its rows", async () => {
     await expect(guardPool({ typeCast: (field) => field.string()?.length })).rejects.toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('typeCast'),
@@ -202,14 +202,14 @@ describe.skipIf(lacking)('the guard', () => {
   it.each([
     ['NO_BACKSLASH_ESCAPES', String.raw`select '\'; commit; -- '`],
     ['ANSI_QUOTES', String.raw`select '\'' as "\"; commit; -- "`],
-  ])('finds a commit that only a connection with %s would run', async (mode, text) => {
+  ])('detects a commit that only a connection with %s would run', async (mode, text) => {
     const { holdfast, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
     await holdfast.withLock('a', (tx) => tx.query(text));
     await pool.query(`set sql_mode = '${mode}'`);
     await expect(holdfast.withLock('a', (tx) => tx.query(text))).rejects.toThrow("isn't allowed");
   });
 
-  it('leaves no named lock on its connection, and keeps those of the application', async () => {
+  it("releases its own named locks, but not the application's", async () => {
     const { holdfast, pool } = await guardPool({ connectionLimit: 1, rowsAsArray: true });
     await pool.query("do get_lock('own', 0)");
     await holdfast.withLock(newNames(1), sell);
@@ -240,7 +240,7 @@ describe.skipIf(lacking)('the guard', () => {
   it.each([
     [5, 1],
     [6, 1_000],
-  ])('sends %i statements for %i names, new or known', async (statements, count) => {
+  ])("sends %i statements for %i locks, whether or not they're new", async (statements, count) => {
     const sent: string[] = [];
     const { holdfast } = await guardPool(
       {},

@@ -46,7 +46,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     return { orm, holdfast, store, run };
   }
 
-  it('has a connection for renewals, which commits each of them', async () => {
+  it('has a dedicated connection for renewals, and commits each renewal', async () => {
     const { store } = await open();
     const closing = new AbortController();
     onTestFinished(() => closing.abort());
@@ -57,7 +57,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     }
   });
 
-  it('reports that it may not evict another user', async () => {
+  it("reports when it isn't allowed to evict another user's connection", async () => {
     const { run } = await open();
     const tag = randomUUID();
     expect(await run(evict(tag))).toEqual([true]);
@@ -108,7 +108,7 @@ describe.skipIf(lacking)('the store', () => {
     }
   });
 
-  it('refuses a connection that is in no transaction', async () => {
+  it("rejects a `tx` connection that isn't in a transaction", async () => {
     const { holdfast, pool } = await guardPool();
     await expect(
       holdfast.defineJob('a').enqueue(undefined, { id: 'a', tx: await pool.getConnection() }),
@@ -117,7 +117,7 @@ describe.skipIf(lacking)('the store', () => {
 });
 
 describe.skipIf(lacking)('ordering keys', () => {
-  /** Far below the 50 seconds that the application's transactions wait for a lock. */
+  /** Much shorter than the 50 seconds that the application's transactions wait for a lock. */
   const SOON = { waitTimeout: '20s' } as const;
 
   async function open() {
@@ -129,7 +129,7 @@ describe.skipIf(lacking)('ordering keys', () => {
     return { holdfast, tx, name: randomUUID() };
   }
 
-  it("a duplicate start in an open transaction doesn't block other keys", async () => {
+  it("a duplicate enqueue in an open transaction doesn't block other keys", async () => {
     const { holdfast, tx, name } = await open();
     const producer = holdfast.defineJob(name);
     await tx.query('select * from sales');
@@ -153,7 +153,7 @@ describe.skipIf(lacking)('ordering keys', () => {
     ]);
   });
 
-  it("a start that's waiting for an open duplicate doesn't block unrelated starts", async () => {
+  it("an enqueue that's waiting for an uncommitted duplicate doesn't block unrelated enqueues", async () => {
     const { holdfast, tx, name } = await open();
     const jobs = holdfast.defineJob(name);
     await jobs.enqueue(undefined, { id: 'a', tx, orderingKey: 'a' });

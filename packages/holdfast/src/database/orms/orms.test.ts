@@ -51,7 +51,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('with MikroORM sees no entity from before its lock', async () => {
+  it("with MikroORM doesn't see entities that were cached before it got the lock", async () => {
     const { orm, holdfast, pool } = await setUp(openMikroOrm);
     const rename = (name: string) => pool.query('update sales set customer = $1', [name]);
     const request = orm.client.em.fork();
@@ -66,7 +66,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     await expect(joining).rejects.toThrow('withLock([a, b], callback)');
   });
 
-  it('with MikroORM cannot leave its transaction', async () => {
+  it("with MikroORM can't escape its transaction", async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     type Manager = typeof orm.client.em;
     const escapes: ((em: Manager) => Promise<unknown>)[] = [
@@ -97,7 +97,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('with MikroORM fails if it changes an entity of its caller, which it would not save', async () => {
+  it("with MikroORM fails if it changes one of its caller's entities, which wouldn't be saved", async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     const { em } = orm.client;
     await orm.sell(em.fork(), ANN);
@@ -138,7 +138,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     });
   });
 
-  it('cannot read from a replica of TypeORM or MikroORM past its implicit transaction', async () => {
+  it("can't bypass its implicit transaction by reading from a TypeORM or MikroORM replica", async () => {
     const { url } = servers.direct;
     const replication = { master: { url }, slaves: [{ url }] };
     const source = await new DataSource({ type: 'postgres', replication }).initialize();
@@ -166,7 +166,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     }
   });
 
-  it('with TypeORM returns entities whose lazy relations load, and writes nothing later', async () => {
+  it("with TypeORM returns entities whose lazy relations still load, but can't write after the commit", async () => {
     class Part {
       declare id: number;
       declare parent: Promise<Part>;
@@ -195,7 +195,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     await expect(tx.delete(Part, 2)).rejects.toThrow();
   });
 
-  it('has given up its connection when `afterCommit` runs, whose error stays its own', async () => {
+  it("releases its connection before `afterCommit` runs, and rethrows the hook's error unchanged", async () => {
     const { holdfast } = await setUp(openSequelize);
     const calls = ['a', 'b'].map((name) =>
       holdfast.withLock(name, (tx) =>
@@ -205,7 +205,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     await Promise.all(calls.map((call) => expect(call).rejects.toThrow(/^no$/)));
   });
 
-  it('runs `afterCommit` once for once, a checkpoint and an effect', async () => {
+  it('runs `afterCommit` once each for an idempotency key, a checkpoint, and an effect', async () => {
     const { holdfast } = await setUp(openSequelize);
     let hooks = 0;
     const store = (tx: { afterCommit(hook: () => void): void }) =>

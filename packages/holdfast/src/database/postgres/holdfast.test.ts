@@ -22,7 +22,7 @@ import { databaseError } from './errors.ts';
 import { createHoldfast, type Holdfast, protectTable, unprotectTable } from './index.ts';
 import { literal } from './literal.ts';
 
-/** A grant whose holder never notices its loss. */
+/** Creates a grant whose holder never notices that it has lost the lock. */
 const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
 
 /** Calls the SQL function, as a program in another language does. */
@@ -103,7 +103,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await Promise.all(Array.from({ length: 40 }, open)).finally(() => strict.end());
   });
 
-  it('protects a table again without waiting for those that use it', async () => {
+  it('protects an already protected table without waiting for transactions that use it', async () => {
     await pool.query(`drop table if exists event;
       create table event (id int) partition by list (id);
       create table event_1 partition of event for values in (1)`);
@@ -116,7 +116,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await tx.query('select * from seat, event');
       await protect();
     });
-    // A trigger that was disabled, as for an import, is replaced.
+    // Protecting the table again restores a trigger that was disabled, for example for an import.
     await pool.query('alter table seat disable trigger all');
     await protect();
     await expect(pool.query('delete from seat')).resolves.toBeDefined();
@@ -125,7 +125,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     });
   });
 
-  it('opens and protects again while another transaction has locked a partition', async () => {
+  it('can open and protect a table again while another transaction has locked one of its partitions', async () => {
     await pool.query(`drop table if exists event;
       create table event (id int) partition by list (id);
       create table event_1 partition of event for values in (1)`);
@@ -139,7 +139,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }).finally(() => starting.end());
   });
 
-  it('gives up to protect a table that is in use, because all others would wait', async () => {
+  it("times out instead of blocking other queries when it protects a table that's in use", async () => {
     await transaction(async (tx) => {
       await tx.query('select * from seat');
       await expect(protectTable(pool, 'seat', { lock: 'seats' })).rejects.toMatchObject({
@@ -150,7 +150,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await protectTable(pool, 'seat', { lock: 'seats' });
   });
 
-  it.each(RULE_CASES)('follows the rule: $name', async ({ floor = 0, steps }) => {
+  it.each(RULE_CASES)('follows the fencing rule: $name', async ({ floor = 0, steps }) => {
     await pool.query('update holdfast_guard.floor set token = $1', [floor]);
     const holdfast = await createHoldfast(pool, { lock: 'r', kind: 'read-write-lock' });
     for (const step of steps) {
@@ -176,7 +176,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
   });
 
-  it('needs the name of the lock for a received grant, and lets no reader write', async () => {
+  it("requires a lock name for a serialized grant, and doesn't let a reader write", async () => {
     const text = JSON.stringify(held('seat/1', 5));
     const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
     await expect(guard.withFence(text, clear)).rejects.toThrow('say which lock the callback');
@@ -185,7 +185,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(guard.withFence(reader, clear)).rejects.toThrow('read-only transaction');
   });
 
-  it('forgets unused marks, but none that is read, or ahead of the clock', async () => {
+  it('prunes unused high-water marks, except those with a recent reader or a token ahead of the clock', async () => {
     const marks = { unused: 5, read: 3, invented: 2 ** 52 };
     for (const [lock, token] of Object.entries(marks)) await guard.fence(held(lock, token));
     await transaction((tx) => admitRead(tx, held('unused', 8)));
@@ -208,7 +208,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await guard.fence(held('unused', 9));
   });
 
-  it('goes on forgetting at the next call, if one sweep cannot forget all marks', async () => {
+  it("continues pruning on the next call if one sweep can't remove all unused marks", async () => {
     await pool.query(
       `insert into holdfast_guard.mark (resource, mark, at) select n, 1, '2020-01-01' from generate_series(1, 10001) n`,
     );
@@ -220,7 +220,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect.poll(useAndCount).toBe(1);
   });
 
-  it('writes any text into SQL unchanged, whatever the settings of the session', async () => {
+  it("escapes any string correctly in SQL, regardless of the session's settings", async () => {
     const unit = fc.oneof(
       fc.constantFrom(...`'"\\$?;-\n`),
       fc.string({ unit: 'binary', maxLength: 1 }),
@@ -237,7 +237,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(guard.fence(held('a\0', 5))).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
-  it('refuses a number above the highest token', async () => {
+  it("rejects a number that's larger than the maximum token", async () => {
     const call = transaction((tx) => admit(tx, held('r', 2 ** 53)));
     await expect(call).rejects.toMatchObject({ code: 'invalid-token' });
   });
@@ -254,13 +254,13 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('admits a holder that has written as a reader in plain SQL', async () => {
+  it('accepts a read in plain SQL from a holder that has already written', async () => {
     await transaction((tx) => admit(tx, held('r', 5)));
     const read = `begin; select holdfast_guard.fence('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
   });
 
-  it('refuses writes when the column that names the lock of each row was renamed', async () => {
+  it("rejects writes after the column that determines each row's lock is renamed", async () => {
     await pool.query(`insert into seat values ('1', 'x')`);
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await pool.query('alter table seat rename id to number');
@@ -282,7 +282,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await write('seat/1');
   });
 
-  it('forgets a mark whose transaction was rolled back, also to a savepoint', async () => {
+  it('discards a high-water mark if its transaction or savepoint is rolled back', async () => {
     await protectTable(pool, 'seat', { lock: 'seats' });
     await transaction(async (tx) => {
       await tx.query('savepoint s');
@@ -297,7 +297,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await markOf(pool, 'seats')).toBe(0);
   });
 
-  it('makes a newer token wait for the effect of the older one, never the reverse', async () => {
+  it("makes a newer token wait until the older holder's transaction commits", async () => {
     const older = await pool.connect();
     await older.query('begin');
     await admit(older, held('r', 33));
@@ -311,7 +311,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(order).toEqual(['older', 'newer']);
   });
 
-  it('ends at the highest token after a race', async () => {
+  it('keeps the highest token as the high-water mark after concurrent writes', async () => {
     const tokens = Array.from({ length: 40 }, (_, i) => ((i * 17) % 40) + 1);
     const admitted: number[] = [];
     await Promise.all(
@@ -330,7 +330,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect((await pool.query('select * from account')).rowCount).toBe(admitted.length);
   });
 
-  it('refuses writes of plain psql to a protected table, and says what to do', async () => {
+  it('rejects unfenced writes to a protected table from psql, and says what to do', async () => {
     await protectTable(pool, 'seat', { lock: 'seats' });
     for (const statement of [
       `insert into seat values ('1', 'ghost')`,
@@ -357,7 +357,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect((await server.psql('select owner from seat')).stdout).toBe('p');
   });
 
-  it('refuses an admission outside of a transaction, where it would protect nothing', async () => {
+  it('rejects a token check outside a transaction, where it would protect nothing', async () => {
     const bare = await pool.connect();
     try {
       await expect(admit(bare, held('r', 5))).rejects.toMatchObject({
@@ -376,7 +376,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await bare.query('commit');
       // It's rejected outside a transaction even though it wouldn't advance the high-water mark.
       await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
-      // Statements that are sent in one text.
+      // The check works when it's sent in one string with the rest of its transaction.
       await bare.query('begin');
       for (const text of [
         `select holdfast_guard.fence('r', 5); insert into account values ('a', 1); commit`,
@@ -397,7 +397,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
       await bare.query('set standard_conforming_strings = off');
       await bare.query(`begin; select holdfast_guard.fence('r', 5); delete from account; commit`);
       await bare.query('reset standard_conforming_strings');
-      // One statement that admits and writes.
+      // The check also works inside a DO block, which is a single statement.
       await bare.query(`do $$ begin perform holdfast_guard.fence('r', 6); end $$`);
       expect(await markOf(pool, 'r')).toBe(6);
     } finally {
@@ -437,7 +437,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(pool.query('truncate event_2')).rejects.toMatchObject({ code: 'HF002' });
   });
 
-  it('refuses writes that come through a parent table, also one that is attached later', async () => {
+  it("rejects writes through a parent table, even one that's attached later", async () => {
     await pool.query(`drop table if exists parent, base cascade;
       create table parent (id int, day int) partition by list (day);
       create table part partition of parent for values in (1);
@@ -471,7 +471,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
   });
 
-  it('gives the lock of a row one name, whatever the settings of the session', async () => {
+  it("derives the same lock name for a row regardless of the session's settings", async () => {
     const settings = `set local timezone = 'Europe/Berlin'; set local datestyle = 'SQL, DMY';
       set local intervalstyle = 'sql_standard'; set local extra_float_digits = -5;
       set local bytea_output = 'escape'`;
@@ -536,7 +536,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     },
   );
 
-  it('uses no operator or function of the caller', async () => {
+  it("can't be tricked into using an operator or a function that the caller defined", async () => {
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await transaction(async (tx) => {
       await admit(tx, held('seat/1', 1));
@@ -554,7 +554,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(stderr).toContain("protected by the lock 'seat/1'");
   });
 
-  it('limits the wait for an earlier holder if the session does not', async () => {
+  it('limits the wait for an earlier holder if the session has no lock timeout', async () => {
     await pool.query(`create table limits (text text);
       create function note_limit() returns trigger language plpgsql as $$
         begin insert into public.limits values (current_setting('lock_timeout')); return new; end $$;
@@ -577,7 +577,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('leaves the lock_timeout of the session and of the transaction as they are', async () => {
+  it("doesn't change the session's or the transaction's lock_timeout", async () => {
     const options = '-c lock_timeout=7s';
     const session = new pg.Pool({ connectionString: server.url, max: 1, options });
     const steps: ((tx: pg.PoolClient) => Promise<unknown>)[] = [
@@ -596,7 +596,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await session.end();
   });
 
-  it('admits if the session checks constraints immediately', async () => {
+  it('accepts a token even if the session checks constraints immediately', async () => {
     await transaction(async (tx) => {
       await tx.query('set constraints all immediate');
       await admit(tx, held('r', 5));
@@ -605,7 +605,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await markOf(pool, 'r')).toBe(5);
   });
 
-  it('a read allows no write, and does not use up its token', async () => {
+  it("doesn't let a read authorize a write or use up a single-use token", async () => {
     await protectTable(pool, 'seat', { lock: 'r' });
     const grant = held('r', 5);
     const read = () => transaction((tx) => admitRead(tx, grant));
@@ -632,7 +632,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(read('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
   });
 
-  it('protects each row with its own mark, and a change of the key needs both grants', async () => {
+  it("protects each row with its own high-water mark, and requires both grants to change a row's key", async () => {
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await transaction(async (tx) => {
       await admit(tx, held('seat/1', 10));
@@ -673,7 +673,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   });
 
   it.skipIf(!hasPooler)(
-    'does not admit the next transaction of a pooled connection (PgBouncer)',
+    "doesn't carry a token check over to the next transaction on a pooled connection (PgBouncer)",
     async () => {
       await protectTable(pool, 'seat', { lock: 'seats' });
       const pooled = new pg.Pool({ connectionString: pooler.url, max: 10 });
@@ -699,7 +699,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     },
   );
 
-  it('has one mark for each lock, whatever options the guard has', async () => {
+  it("keeps one high-water mark per lock, regardless of the guard's options", async () => {
     const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
     const readWrite = await createHoldfast(pool, { kind: 'read-write-lock' });
     const write = (
@@ -719,7 +719,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await markOf(pool, 'orders')).toBe(3);
   });
 
-  it('refuses grants of another lock or kind than it was opened for', async () => {
+  it('rejects grants for a different lock or kind of lock than it was opened for', async () => {
     const orders = await createHoldfast(pool, { lock: 'orders' });
     const permits = await createHoldfast(pool, { kind: 'semaphore' });
     const pass = (by: Holdfast<pg.PoolClient>, lock: string, expected?: string): Promise<unknown> =>
@@ -734,7 +734,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(long).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
-  it('admits a permit whose name has the greatest length', async () => {
+  it('accepts a semaphore permit whose name has the maximum length', async () => {
     const permits = await createHoldfast(pool, { kind: 'semaphore' });
     const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
     await permits.withFence(permit, async () => {});
@@ -768,7 +768,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
   });
 
-  it('admits concurrent readers, each with its own grant', async () => {
+  it('accepts concurrent readers, each with its own grant', async () => {
     await transaction((tx) => admit(tx, held('r', 10)));
     const read = (token: number, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
@@ -798,7 +798,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await older).toMatchObject({ code: 'stale-token', details: { token: 15, mark: 20 } });
   });
 
-  it('admits serializable writers of different locks at the same time', async () => {
+  it('accepts serializable writers of different locks at the same time', async () => {
     const write = (lock: string, meanwhile = async () => {}): Promise<void> =>
       transaction(async (tx) => {
         await tx.query('set transaction isolation level serializable');
@@ -811,7 +811,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await write('d', () => write('e', () => write('f')));
   });
 
-  it('finds a newer reader that has ended after the snapshot of the writer', async () => {
+  it('detects a newer reader that finished after the writer took its snapshot', async () => {
     await transaction((tx) => admit(tx, held('r', 10)));
     for (const level of ['repeatable read', 'serializable']) {
       const write = transaction(async (tx) => {
@@ -829,7 +829,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('can be installed by several processes at the same time, whatever another role locks', async () => {
+  it('can be installed by several processes at once, no matter which locks another role holds', async () => {
     await pool.query('create role stranger login');
     await pool.query('create database fresh');
     const url = server.url.replace(/postgres$/, 'fresh');
@@ -851,7 +851,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('can be installed many times concurrently, and refuses objects that were changed', async () => {
+  it('can be installed many times concurrently, and rejects a function that was tampered with', async () => {
     await Promise.all(Array.from({ length: 4 }, () => pool.query(installSql())));
     await pool.query('create database bare');
     const bare = new pg.Pool({ connectionString: server.url.replace(/postgres$/, 'bare'), max: 2 });
@@ -870,7 +870,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('gives no role the default privileges of the database', async () => {
+  it("doesn't apply the database's default privileges to its objects", async () => {
     await pool.query(createApp);
     await pool.query('create database generous');
     const url = server.url.replace(/postgres$/, 'generous');
@@ -892,7 +892,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('refuses names of columns and roles that do not exist as invalid arguments', async () => {
+  it('rejects unknown columns and roles as invalid arguments', async () => {
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
     await expect(protectTable(pool, 'seat', { lock: 'seat/{nr}' })).rejects.toMatchObject(invalid);
     await expect(pool.query(installSql({ apps: ['ap'] }))).rejects.toThrow('does not exist');

@@ -179,7 +179,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       expect(await jobs.get('a')).toBeUndefined();
     });
 
-    it("honors a short wait, although the others in the caller's group would wait longer", async () => {
+    it("honors a short wait, even though the others in the caller's group would wait longer", async () => {
       const { holdfast, pool } = await open();
       const jobs = holdfast.defineJob('impatient');
       const thaw = freezeAfter(pool, /impatient/);
@@ -274,7 +274,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect((await countRowsRead(client)) - before).toBeLessThan(5 * taken.length);
   });
 
-  it('the routine that takes jobs returns every column that an attempt needs', async () => {
+  it('the routine that claims jobs returns every column that an attempt needs', async () => {
     const { rows } = await owner.query(`select prosrc from pg_proc where proname = 'take_jobs'`);
     const returned = /returning (.*?)\)/s.exec(rows[0].prosrc)![1]!.split(/,\s*/);
     expect(returned).toEqual(expect.arrayContaining([...TAKEN_COLUMNS]));
@@ -344,7 +344,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       ['a job with an ordering key', { orderingKey: 'k' }],
       ['a job with a short delay', { delay: '50ms' }],
     ] as const)(
-      'wake a worker for %s, and the caller of run for its result',
+      'wake a worker for %s, and wake the waiting caller when the result is ready',
       async ([name, options]) => {
         await openIdleWorker(name, ({ id }) => id);
         const jobs = (await open({ clock: withoutPolls })).holdfast.defineJob(name);
@@ -448,7 +448,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it.skipIf(!installed('pgbouncer'))(
-      'give way to polling behind PgBouncer, and leave no backend listening',
+      'are replaced by polling behind PgBouncer, and leave no server connection listening',
       async () => {
         const url = await openBouncer();
         const [worker, web] = [await open({ url }), await open({ url })];

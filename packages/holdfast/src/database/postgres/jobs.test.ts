@@ -49,7 +49,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     return { holdfast, pool };
   }
 
-  /** Starts a job, and resolves when its commit hangs. */
+  /** Enqueues a job, and resolves once its commit is hanging. */
   async function hangInCommit(name: string, url?: string) {
     const { holdfast } = await open(url ? { url } : {});
     const entered = Promise.withResolvers<void>();
@@ -71,7 +71,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     }
   });
 
-  it('a worker keeps to its concurrency, although the planner expects one row', async () => {
+  it('a worker respects its concurrency limit, even if the planner expects only one row', async () => {
     const { holdfast } = await open();
     await holdfast.defineJob('planned').enqueue(undefined, { id: 'first' });
     await owner.query('analyze holdfast_guard.jobs');
@@ -83,7 +83,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect((await holdfast.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
   });
 
-  it('a worker keeps its jobs while starts that wait for a row occupy the spare connection', async () => {
+  it('a worker keeps its jobs while blocked enqueues occupy the spare connection', async () => {
     // The default TTL would only make the test longer.
     const { holdfast, pool } = await open({ ttl: '4s', settings: { max: 1 } });
     const mails = holdfast.defineJob('mail');
@@ -102,7 +102,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe('kept');
   });
 
-  it('work may set a role without rights, and keeps it after starting a job', async () => {
+  it('a callback can switch to an unprivileged role, and keeps that role after enqueuing a job', async () => {
     const { holdfast } = await open();
     const work = async (tx: pg.PoolClient) => {
       await tx.query('set local role tenant');
@@ -119,7 +119,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it.each(['repeatable\\ read', 'serializable'])(
-    'at %s, callers of one id and jobs on one row all succeed',
+    'at %s, concurrent callers with the same ID and jobs that update the same row all succeed',
     async (level) => {
       const options = {
         settings: { options: `-c default_transaction_isolation=${level}` },
@@ -163,7 +163,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     );
   });
 
-  it('commits are durable, although the connection has turned that off', async () => {
+  it('commits are durable even if the connection has turned off synchronous commit', async () => {
     const { holdfast } = await open({ settings: { options: '-c synchronous_commit=off' } });
     await owner.query(
       `alter table holdfast_guard.effects add check (current_setting('synchronous_commit') = 'on')`,
@@ -175,18 +175,21 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     ).toBe('on');
   });
 
-  it.skipIf(!installed('pgbouncer'))('cancel ends a hung commit behind PgBouncer', async () => {
-    const bouncer = await startPgBouncer(server, { poolMode: 'transaction' });
-    onTestFinished(() => bouncer.stop());
-    const holdfast = await hangInCommit('pooled', bouncer.url);
-    await holdfast.jobs.cancel('pooled', 'a');
-    expect(await holdfast.jobs.get('pooled', 'a')).toMatchObject({
-      state: 'cancelled',
-      commits: 0,
-    });
-  });
+  it.skipIf(!installed('pgbouncer'))(
+    '`cancel` terminates a hung commit behind PgBouncer',
+    async () => {
+      const bouncer = await startPgBouncer(server, { poolMode: 'transaction' });
+      onTestFinished(() => bouncer.stop());
+      const holdfast = await hangInCommit('pooled', bouncer.url);
+      await holdfast.jobs.cancel('pooled', 'a');
+      expect(await holdfast.jobs.get('pooled', 'a')).toMatchObject({
+        state: 'cancelled',
+        commits: 0,
+      });
+    },
+  );
 
-  it('a role that may not end the commit of a worker is told so', async () => {
+  it("`cancel` explains the problem if its role can't terminate a worker's hung commit", async () => {
     await hangInCommit('foreign');
     const { holdfast } = await open({ url: asRole(server.url, 'migrator') });
     await expect(holdfast.jobs.cancel('foreign', 'a', { waitTimeout: '5s' })).rejects.toThrow(
@@ -194,7 +197,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     );
   });
 
-  it('a worker that may not end the commit of a lost one says so in its log', async () => {
+  it("a worker logs it if its role can't terminate a lost worker's hung commit", async () => {
     await hangInCommit('lost');
     const logs: string[] = [];
     const { holdfast } = await open({
@@ -209,7 +212,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await expect.poll(expireAndReadLogs, { timeout: 20_000 }).toContain('Connect as the same user');
   });
 
-  it('a hook that fails after a commit costs the job neither a page nor its attempt', async () => {
+  it("a hook that fails after a commit doesn't make the job repeat a page or an attempt", async () => {
     const sequelize = new Sequelize(server.url, { logging: false });
     const holdfast = await createHoldfast(sequelize, { log() {} });
     onTestFinished(() => holdfast.close().then(() => sequelize.close()));
@@ -230,7 +233,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect(await jobs.get('a')).toMatchObject({ attempts: 1, commits: 3 });
   });
 
-  it('a run that has stopped waiting leaves nothing in memory', async () => {
+  it('a caller that stops waiting for a job leaves nothing in memory', async () => {
     const { holdfast } = await open();
     const jobs = holdfast.defineJob('unworked');
     const giveUp = async (): Promise<WeakRef<object>> => {
@@ -257,7 +260,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await eventually(() => collectGarbage() ?? !used[1]!.deref(), 'the release of the transaction');
   });
 
-  it('the client of a guard without `locks` accepts primitives that keep data', async () => {
+  it('the default lock client supports primitives that store data', async () => {
     const { holdfast } = await open();
     expect(() => holdfast.locks.counter('a')).not.toThrow();
   });

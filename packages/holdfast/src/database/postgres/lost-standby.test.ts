@@ -72,7 +72,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     expect(await emails.get('a')).toMatchObject({ state: 'waiting' });
   });
 
-  it("an effect doesn't call the external API on the strength of an unreplicated record", async () => {
+  it("an effect doesn't call the external API until its record has been replicated", async () => {
     const { server, holdfast, cancelWait } = await start();
     await loseStandby(server);
     let calls = 0;
@@ -104,7 +104,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     expect(await call).toBe('paid');
   });
 
-  it("a callback that may not run again doesn't, even if its commit is lost after it was seen", async () => {
+  it("with `retryTransaction: false`, a callback doesn't run again even if a failover loses its commit", async () => {
     const { server, pool, holdfast, restoreStandby, findWaiting, cancelWait } = await start();
     await loseStandby(server);
     let runs = 0;
@@ -132,7 +132,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     await loseStandby(server);
     for (let i = 0; i < 16; i++)
       await expect(emails.enqueue(undefined, { waitTimeout: '300ms' })).rejects.toThrow();
-    // The first one, and one for each row of the barrier.
+    // At most the first enqueue is still waiting, plus one for each row of the barrier table.
     expect((await findWaiting()).length).toBeLessThanOrEqual(9);
   });
 

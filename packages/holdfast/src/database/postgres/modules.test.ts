@@ -1,4 +1,4 @@
-/** A program only loads the code for the features that it uses. */
+/** Tests that a program only loads the code for the features that it uses. */
 import { describe, expect, test } from 'vitest';
 import { listModulesOf } from '#support/loaded-modules.ts';
 import { hasPostgres, usePostgres } from '#support/postgres-backend.ts';

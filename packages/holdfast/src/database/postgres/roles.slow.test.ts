@@ -39,7 +39,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     await server?.stop();
   });
 
-  it('the owner installs into a prepared schema with each client, and the application is told to', async () => {
+  it('the owner can install into an existing schema with any client, and the application is told to run `holdfast sql`', async () => {
     await pool.query('create database prepared');
     const url = server.url.replace(/postgres$/, 'prepared');
     const [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
@@ -72,7 +72,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       const url = server.url.replace(/postgres$/, name);
       await using _owner =
         name === 'connected' ? await connect(asRole(url, 'migrator')) : undefined;
-      // Knex takes a question mark for a parameter.
+      // Knex treats a question mark as a parameter.
       const { client, raw, close } = await ORMS.Knex!(asRole(url, 'migrator'), 1);
       const application = openPool(asRole(url, 'app'));
       onTestFinished(async () => void (await Promise.all([close(), application.end()])));
@@ -88,7 +88,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     expect(identities.size).toBe(3);
   }, 60_000);
 
-  it('a table is protected step by step, and still takes inserts and migrations', async () => {
+  it('a table can be protected in report mode and then enforce mode, and still allows inserts and migrations', async () => {
     const protection = {
       lock: 'sales/{id}',
       on: ['update', 'delete'],
@@ -130,7 +130,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     }
   });
 
-  it('a role cannot run code with the rights of the guard by means of an operator', async () => {
+  it("a role can't use a custom operator to run code with the guard's privileges", async () => {
     await pool.query('create database planted');
     const connectionString = server.url.replace(/postgres$/, 'planted');
     // One connection, so that all statements are in one session.
@@ -139,7 +139,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
       await planted.query(PLANT_OPERATORS);
       await planted.query('begin');
       await planted.query(installSql({ apps: ['stranger'] }));
-      // The transaction of the caller keeps its search path.
+      // The caller's transaction keeps its search path.
       await planted.query('create table seat (id int primary key); commit');
       const guard = await createHoldfast(planted);
       await protectTable(planted, 'public.seat', { lock: 'seats/{id}' });
@@ -152,7 +152,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     }
   });
 
-  it('only the role with exactly the given name may show grants', async () => {
+  it('only the role with exactly the given name is allowed to call `fence`', async () => {
     await pool.query('create role "Sales"; create role sales; create role "a@b.c"');
     await pool.query(installSql({ apps: ['Sales', 'a@b.c'] }));
     const { rows } = await pool.query(`select rolname as name from pg_roles
@@ -173,7 +173,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     await createHoldfast(pool);
   });
 
-  it('install repairs the rights after a restore without privileges', async () => {
+  it('installing again repairs the privileges after a restore that dropped them', async () => {
     await pool.query('create database restored');
     const url = server.url.replace(/postgres$/, 'restored');
     const dump = ['--no-acl', '--no-owner', '--schema=holdfast_guard', server.url];

@@ -8,7 +8,7 @@ import { asRole, openPool, prepareShop } from '#support/orms/database.ts';
 import { hasPostgres, startClient, usePostgres } from '#support/postgres-backend.ts';
 import { createHoldfast } from './index.ts';
 
-describe.skipIf(!hasPostgres)('a backend in memory', () => {
+describe.skipIf(!hasPostgres)('an in-memory backend', () => {
   const { servers, sql } = usePostgres();
   beforeAll(async () => (await prepareShop(servers.direct)).end());
 
@@ -28,7 +28,7 @@ describe.skipIf(!hasPostgres)('a backend in memory', () => {
     expect((await pool.query('show lock_timeout')).rows).toEqual([{ lock_timeout: '7s' }]);
   });
 
-  it("passes the application's floor and protected tables, and leaves its fence intact", async () => {
+  it("can write to protected tables despite the application's higher tokens, without weakening its fencing", async () => {
     const [app, test] = [await open(temporaryDirectory()), await open('memory:')];
     const stale = await app.locks.withLock('a', String);
     await app.holdfast.withLock('a', () => {});

@@ -1,3 +1,5 @@
+/** Tests detecting the SQL statements that begin or end a transaction. */
+
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -44,7 +46,7 @@ it.skipIf(!installed(...postgresCommands))(
     for (const text of STATEMENTS.flatMap((one) => STATEMENTS.map((two) => `${one};${two}`))) {
       await client.query('rollback; begin');
       const before = await transactionId();
-      // Outside a transaction, savepoints and chains fail.
+      // Savepoint and `and chain` statements fail if the transaction has already ended.
       await client.query(text).catch((error) => expect(error.code, text).toBe('25P01'));
       const hasEnded = (await transactionId()) !== before;
       expect(findTransactionControl(text) !== undefined, text).toBe(hasEnded);
@@ -61,7 +63,7 @@ it.each([
   expect(findTransactionControl(`${text}; commit`)).toBe('commit');
 });
 
-it('each statement ends at its own semicolon, or with the text', () => {
+it('splits SQL at semicolons, except those inside strings and comments', () => {
   const text = "select ';'; /* ; */ ; commit; select 2";
   const rests = splitStatements(text).map(({ end }) => text.slice(end));
   expect(rests).toEqual(['; /* ; */ ; commit; select 2', '; select 2', '']);

@@ -45,7 +45,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     return { locks, ...(await open(url, { locks, ...options })) };
   }
 
-  it('refuse the lease holder whom they have replaced, although they raise no mark', async () => {
+  it("fence off the lease holder that they replaced, even though they don't advance the high-water mark", async () => {
     const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
     await holdfast.withLock('a', nothing);
@@ -88,7 +88,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
   });
 
   it.each(['repeatable read', 'serializable'])(
-    'refuse a lock request that only the snapshot of %s still has',
+    "reject a released lock that's still visible in the snapshot of %s",
     async (level) => {
       const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
       const grant = await locks.acquire('a');
@@ -116,7 +116,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     );
   });
 
-  it('refuse a snapshot that is older than the pin of their backend', async () => {
+  it('reject a transaction whose snapshot was taken before their backend was pinned', async () => {
     const url = await createDatabase();
     const [locks, { holdfast, pool }] = [await startClient(url), await open(url)];
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
@@ -129,7 +129,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     });
   });
 
-  it('wait for the transactions of readers and of permits', async () => {
+  it('wait for the transactions of readers and permit holders', async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     for (const acquire of [
       () => locks.readWriteLock('a').acquire('read'),
@@ -141,7 +141,8 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       });
       let isRunning = false;
       const work = async (): Promise<void> => {
-        // A transaction lock must not begin beside this transaction. A lease may: it has another mark.
+        // While this transaction is open, `withLock` can't take a transaction lock. It can take a
+        // lease, which uses a different high-water mark.
         await grant.release();
         const { lastToken } = await locks.backend.status();
         await holdfast.withLock('a', nothing);
@@ -163,7 +164,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     expect(await locks.backend.status()).toMatchObject({ lastToken });
   });
 
-  it('admit the token of a share, which has no lock request, and fence it like a lease', async () => {
+  it("accept a stock share's token, which has no lock request, and fence it off like a lease", async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     await locks.stock('seats').add(5);
     const share = await locks.stock('seats').share(2);
@@ -172,7 +173,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await expect(holdfast.withFence(share, nothing)).rejects.toMatchObject(STALE);
   });
 
-  it('do not run beside the locks of another backend, whichever came first', async () => {
+  it("can't be mixed with another backend's locks, no matter which came first", async () => {
     for (const isFirst of [true, false]) {
       const url = await createDatabase();
       const [local, foreign] = [
@@ -185,7 +186,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
   });
 
-  it('notice that their pin was removed, and another backend has taken its place', async () => {
+  it('notice when their pin was removed and another backend has taken its place', async () => {
     const url = await createDatabase();
     const { holdfast, pool } = await openWithBackend(url);
     await holdfast.withLock('a', nothing);
@@ -197,7 +198,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await expect(holdfast.withLock('a', nothing)).rejects.toMatchObject(BACKEND_MISMATCH);
   });
 
-  it('hold the name with its namespace', async () => {
+  it("include the namespace in the lock's name", async () => {
     const url = await createDatabase();
     const [{ holdfast }, plain] = [
       await openWithBackend(url, { namespace: 'shop/' }),
@@ -229,7 +230,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await expect(intruder).rejects.toMatchObject(BACKEND_MISMATCH);
   });
 
-  it('are not taken in a copy of the database of the backend', async () => {
+  it("aren't used in a copy of the backend's database", async () => {
     const [url, copy] = [await createDatabase(), await createDatabase()];
     const { locks } = await openWithBackend(url);
     execFileSync(locate('psql')!, ['-q', copy], { input: execFileSync(locate('pg_dump')!, [url]) });
@@ -247,7 +248,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await holdfast.withLock('b', nothing);
   });
 
-  it('still refuse the holder whom they have replaced after the locks have moved', async () => {
+  it('still fence off the holder that they replaced after the locks move to another backend', async () => {
     const url = await createDatabase();
     const { locks, holdfast, pool } = await openWithBackend(url);
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
@@ -263,7 +264,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await (await open(url, { locks: moved })).holdfast.withLock('a', nothing);
   });
 
-  it('are not taken above `read committed`, where the search for lock requests would be too old', async () => {
+  it("aren't used above `read committed`, where the snapshot could miss a lock request", async () => {
     const url = await createDatabase();
     await sql(`alter database d${count} set default_transaction_isolation = 'repeatable read'`);
     const { locks, holdfast } = await openWithBackend(url);
@@ -272,7 +273,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     );
   });
 
-  it('are not taken if the role of the backend could not end them', async () => {
+  it("aren't used if the backend's role wouldn't be allowed to terminate them", async () => {
     const url = await createDatabase();
     const { pool } = await openWithBackend(url);
     await pool.query(`create role locks login; ${grantsSql('holdfast', 'locks')}`);
@@ -283,7 +284,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     );
   });
 
-  it('do not make serializable work under different locks conflict', async () => {
+  it("don't cause conflicts between serializable transactions under different locks", async () => {
     const { holdfast, pool } = await openWithBackend(
       await createDatabase(),
       {},

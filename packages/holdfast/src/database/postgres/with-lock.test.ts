@@ -56,7 +56,7 @@ async function openHoldfast<C extends PostgresClient>(
   return holdfast;
 }
 
-/** The guard of another process: it shares neither pool nor client with the others. */
+/** Opens a guard with its own pool and client, like a separate process would. */
 async function openProcess({
   max = 10,
   ...options
@@ -95,7 +95,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   });
 
   if (name !== 'Kysely')
-    it('cancels a statement although the pool has no free connection', async () => {
+    it('cancels a statement even if the pool has no free connection', async () => {
       const single = await open(server.url, 1);
       onTestFinished(async () => void (await single.close()));
       const guard = await openHoldfast(single.client, { locks });
@@ -131,8 +131,8 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   );
 });
 
-describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, way) => {
-  it('keeps the lock after a failed statement, and after its signal, until it settles', async () => {
+describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('a callback under %s', (_, way) => {
+  it('keeps the lock until it settles, even after a failed statement or an abort', async () => {
     const { holdfast } = await openProcess();
     const controller = new AbortController();
     const stopped = holdfast.withLock(
@@ -165,7 +165,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     expect(hasEnded).toBe(true);
   });
 
-  it('ends at its time limit, and frees lock and connection, although it hangs', async () => {
+  it('frees its lock and connection after `holdTimeout`, even if it hangs', async () => {
     const { holdfast } = await openProcess({ max: 1 });
     let late!: () => Promise<unknown>;
     const hang = (tx: pg.PoolClient) => new Promise(() => (late = () => insert(tx, 'late')));
@@ -198,7 +198,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     await broken;
   });
 
-  it('does not hold up the next holder when its process dies during a long statement', async () => {
+  it("doesn't hold up the next holder when its process dies during a long statement", async () => {
     const [{ holdfast, pool }, { holdfast: next }] = await Promise.all([
       openProcess(),
       openProcess(),
@@ -207,7 +207,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     const die = async (tx: pg.PoolClient): Promise<void> => {
       const running = tx.query(sleep).catch(() => {});
       await expect.poll(() => countStatements(sleep)).toBe(1);
-      // A dead process cancels nothing.
+      // A dead process couldn't open a connection to cancel its statement.
       pool.connect = () => Promise.reject(new Error('dead'));
       (tx as unknown as pg.Client).connection.stream.destroy();
       await running;
@@ -216,7 +216,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     await next.withLock('a', insertAnn, { waitTimeout: '5s' });
   });
 
-  it('refuses a nested call for which a pool of one has no connection', async () => {
+  it('rejects a nested call if the pool only has one connection', async () => {
     const { holdfast } = await openProcess({ max: 1 });
     const nested = holdfast.withLock('a', () => holdfast.withLock('b', insertAnn, way), way);
     await expect(nested).rejects.toMatchObject({
@@ -225,7 +225,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     });
   });
 
-  it('does not block a full pool by querying it, or by nested calls', async () => {
+  it("doesn't deadlock a full pool by querying it directly or making nested calls", async () => {
     const { holdfast, pool } = await openProcess({ max: 3 });
     const all = (work: (at: number) => Promise<unknown>) =>
       Promise.all(
@@ -264,7 +264,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     },
   );
 
-  it('ends a nested transaction that waits for a row of the enclosing one', async () => {
+  it('fails a nested transaction that waits for a row that the enclosing transaction has locked', async () => {
     const { holdfast } = await openProcess({ max: 2 });
     await insert(admin);
     const update = (tx: pg.PoolClient) => tx.query(`update sales set customer = 'bob'`);
@@ -276,7 +276,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     await expect(nested).rejects.toMatchObject({ code: '55P03' });
   });
 
-  it('gives up after `waitTimeout`, behind this or another process', async () => {
+  it('gives up after `waitTimeout`, whether the holder is in this process or another', async () => {
     const [{ holdfast }, { holdfast: other }] = await Promise.all([openProcess(), openProcess()]);
     const mayEnd = Promise.withResolvers<void>();
     const hasStarted = Promise.withResolvers<void>();
@@ -299,7 +299,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     await holding;
   });
 
-  it('may write to a table that its lock protects, and to no other', async () => {
+  it('can only write to protected tables that belong to its own lock', async () => {
     const { holdfast } = await openProcess();
     await admin.query('drop table if exists seat; create table seat (id text)');
     await protectTable(admin, 'seat', { lock: 'seat/{id}' });
@@ -318,7 +318,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 });
 
 describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
-  it('waits for a lease, and keeps its own until the transaction has ended', async () => {
+  it('waits for a lease holder, and then keeps its own lease until the transaction ends', async () => {
     const { holdfast } = await openProcess();
     const grant = await locks.acquire('b');
     void pause(300).then(grant.release);
@@ -331,7 +331,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toHaveLength(2);
   });
 
-  it('is kept after an error of its work', async () => {
+  it('stays held after a statement in its callback fails', async () => {
     const { holdfast } = await openProcess();
     const isFree = async () => (await locks.tryWithLock('b', () => {})).ran;
     let wasFree: boolean | undefined;
@@ -365,7 +365,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('is still held after the work has changed its role', async () => {
+  it('is still held after the callback changes its role', async () => {
     const { holdfast } = await openProcess();
     await holdfast.withLock('a', (outer) =>
       holdfast
@@ -398,7 +398,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     });
   });
 
-  it('ends one of two processes that wait for each other', async () => {
+  it('fails one of two processes that are waiting for each other with `deadlock`', async () => {
     const transfer = async (
       { holdfast }: Awaited<ReturnType<typeof openProcess>>,
       from: string,
@@ -416,7 +416,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual(['debit', 'credit']);
   });
 
-  it('is refused above `read committed`, in a foreign transaction, and beyond 1,000 names', async () => {
+  it("is rejected above `read committed`, in a transaction that Holdfast didn't start, and beyond 1,000 locks", async () => {
     const [{ holdfast }, { holdfast: strict }] = await Promise.all([
       openProcess(),
       openProcess({ isolation: 'serializable' }),
@@ -439,14 +439,14 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
   const show = async (tx: pg.PoolClient, name: string) =>
     (await tx.query(`show ${name}`)).rows[0][name];
 
-  it('let a process be paused for the TTL of its guard or of its call', async () => {
+  it("set the idle timeout to the call's TTL, or to the guard's by default", async () => {
     const holdfast = await openHoldfast(admin, { ttl: '20s' });
     const read = (tx: pg.PoolClient) => show(tx, 'idle_in_transaction_session_timeout');
     expect(await holdfast.withLock('a', read)).toBe('20s');
     expect(await holdfast.withLock('a', read, { ttl: '30s' })).toBe('30s');
   });
 
-  it('keep a role that the work has set, and that has no right to call the guard', async () => {
+  it("preserve a role that the callback has set, even if that role can't call the guard", async () => {
     const { holdfast } = await openProcess();
     const setRole = (tx: pg.PoolClient) => tx.query('set local role pg_monitor');
     const readRole = (tx: pg.PoolClient) => show(tx, 'role');
@@ -462,7 +462,7 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
 });
 
 describe.skipIf(!hasPostgres)('honest mistakes', () => {
-  it('`fence` refuses a function that does not run its statement', async () => {
+  it("`fence` rejects a `tx` function that doesn't run the statement it's given", async () => {
     const { holdfast, pool } = await openProcess();
     const tx = await pool.connect();
     onTestFinished(() => tx.release(true));
@@ -474,7 +474,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
   });
 
   it.each(Object.keys(ORMS).filter((name) => name.includes('postgres.js 3')))(
-    '`fence` refuses a transaction of %s, which would outlive its connection',
+    '`fence` rejects a transaction of %s, which would outlive its connection',
     async (name) => {
       const { holdfast } = await openProcess();
       const orm = await ORMS[name]!(server.url, 1);
@@ -485,7 +485,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     },
   );
 
-  it('silent work, which may be waiting for itself through the pool, is named in the log', async () => {
+  it('logs a hint when an idle callback may be waiting for itself by using the pool instead of `tx`', async () => {
     const pool = openPool(server.url);
     onTestFinished(() => pool.end());
     const controller = new AbortController();
@@ -497,10 +497,10 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
 });
 
 describe.skipIf(!hasPostgres)('the next holder', () => {
-  it('ends the backend of a holder that has lost its lease, whatever that does', async () => {
+  it('terminates the connection of a holder that lost its lease, even during a long statement', async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const sleep = 'select pg_sleep(52)';
-    // A grant in text form never notices its loss, like that of a paused process.
+    // A serialized grant never notices that it has lost the lock, just like a paused process.
     const grant = await locks.acquire('a');
     const stale = holdfast
       .withFence(String(grant), (tx) => tx.query(sleep), { lock: 'a' })
@@ -511,7 +511,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     expect(await stale).toMatchObject({ code: 'unavailable' });
   });
 
-  it('ends that backend with a short `waitTimeout`, too, but not for the grant of another backend', async () => {
+  it("terminates a stale holder's connection even with a short `waitTimeout`, but not for another backend's grant", async () => {
     const [{ holdfast, pool }, { holdfast: next }] = await Promise.all([
       openProcess(),
       openProcess(),
@@ -530,7 +530,8 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
 
   it("times out in a deadlock between two processes' pools, and lets the other calls finish", async () => {
     const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
-    // In separate processes, neither could see who holds the lock that it waits for.
+    // Real processes couldn't see which of the other's calls holds the lock that they're waiting
+    // for.
     const run = async ({ holdfast, locks: own }: typeof one, mine: string, theirs: string) => {
       const grant = await own.acquire(mine);
       await pause(200);
@@ -545,7 +546,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     expect(codes).toContain('deadline-exceeded');
   });
 
-  it('is the next attempt of a run that has run past its time limit', async () => {
+  it('can be the next attempt of a scheduled run that timed out', async () => {
     const { holdfast } = await openProcess();
     let runs = 0;
     const job = (tx: pg.PoolClient) =>
@@ -560,7 +561,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it('is not a parallel call of the same grant', async () => {
+  it("doesn't evict a concurrent call that uses the same grant", async () => {
     const [{ holdfast }, { holdfast: other }] = await Promise.all([
       openProcess({ idleTimeout: '1s' }),
       openProcess(),
@@ -638,7 +639,7 @@ describe.skipIf(!hasPostgres)('a joined lease', () => {
   });
 });
 
-it.skipIf(!hasPostgres)('a transaction with a row accepts waitTimeout: Infinity', async () => {
+it.skipIf(!hasPostgres)('an idempotent transaction accepts waitTimeout: Infinity', async () => {
   const { holdfast } = await openProcess();
   const waitTimeout = Infinity;
   await holdfast.withIdempotencyKey('forever', (tx) => insert(tx).then(() => {}), { waitTimeout });

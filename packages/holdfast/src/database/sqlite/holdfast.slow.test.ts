@@ -16,7 +16,10 @@ import { createHoldfast } from './index.ts';
 const PROGRAM = fileURLToPath(
   new URL('../../../../../test/support/stores/sqlite-effect.ts', import.meta.url),
 );
-/** SQLite changes its files with `pwrite64`. Without a write-ahead log, the removal of the journal is the commit. */
+/**
+ * SQLite writes to its files with `pwrite64`. Without a write-ahead log, it commits by deleting the
+ * journal.
+ */
 const STRACE = ['-e', 'trace=/^(write|pwrite64|unlink|unlinkat|fsync|fdatasync)$'];
 
 describe('SQLite', () => {
@@ -33,7 +36,8 @@ describe('SQLite', () => {
       const args = [...STRACE, process.execPath, ...SOURCE_FLAGS, PROGRAM, path];
       const { stderr } = await promisify(execFile)('strace', args, { timeout: 100_000 });
       const events = stderr.match(/pwrite|unlink|sync(?=\()|(?<="step )\w+/g)!;
-      // The transaction of `store` has changed the row of the effect before it calls `store`.
+      // By the time `store` is called, its transaction has already updated the effect's row, so
+      // writes may come first.
       expect(events.join(' ')).toMatch(/sync call .*sync (pwrite )*store .*sync done/);
     },
     120_000,
@@ -57,7 +61,7 @@ describe('SQLite', () => {
     expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
-  test('an async store is refused before the call of its effect, and an async run at its definition', async () => {
+  test("rejects an async `store` before making the external call, and an async schedule when it's defined", async () => {
     await using holdfast = await createHoldfast(() => connect(':memory:'));
     const work = (async () => {}) as never;
     let calls = 0;

@@ -1,8 +1,10 @@
+/** Tests that a busy guard lets other processes write to the same SQLite file. */
+
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { realClock } from '../../base/node/system.ts';
 import { GAP_MS, Pace } from './pace.ts';
 
-test('guards that commit back to back to one file leave gaps, but not after each commit', async () => {
+test('guards that commit back to back pause now and then for other writers, but not after every commit', async () => {
   let nowMs = 0;
   const gaps: number[] = [];
   onTestFinished(() => void vi.restoreAllMocks());

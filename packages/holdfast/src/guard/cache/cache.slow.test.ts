@@ -1,3 +1,5 @@
+/** Tests the cache agent, both on its own and with real Varnish and nginx caches. */
+
 import { once } from 'node:events';
 import {
   type ClientRequest,
@@ -28,7 +30,7 @@ afterEach(async () => {
 const listen = (listener: RequestListener): Promise<string> =>
   listening(createServer(listener), closing);
 
-/** Unlike `fetch`, it allows any path and header. */
+/** Sends a raw request. Unlike `fetch`, this allows any path and header. */
 async function get(url: string, options: RequestOptions): Promise<IncomingMessage> {
   const [incoming] = await once(httpRequest(url, options).end(), 'response');
   return incoming;
@@ -42,16 +44,19 @@ function startAgent(
   return agent;
 }
 
-/** An origin whose version is set by the test, and which can be slow in the middle of an answer. */
+/**
+ * Starts an origin server. The test sets its content version, and can make it stall in the middle
+ * of a response.
+ */
 async function startOrigin() {
   const state = {
     version: 1,
     isVersioned: true,
     /** The delay before the response headers are sent. */
     delayMs: 0,
-    /** The pause in the middle of an answer. */
+    /** How long to pause in the middle of a response. */
     holdMs: 0,
-    /** The connection breaks in the middle of an answer. */
+    /** Whether to drop the connection in the middle of a response. */
     isCut: false,
     requests: 0,
     atOnce: 0,
@@ -91,7 +96,7 @@ const CACHES: Record<string, (url: string) => Promise<Cache>> = {
     let store = '';
     const server = await startNginx(({ port, directory }) => {
       store = `${directory}/store`;
-      // The location must switch off the cache of open files, which would serve purged pages.
+      // The nginx location has to turn off the open file cache, which would serve purged pages.
       return `open_file_cache max=1000;
         proxy_cache_path ${store} levels=1:2 keys_zone=c:1m use_temp_path=off;
         server { listen 127.0.0.1:${port}; ${nginxLocation(url, 'c')} }`;
@@ -116,7 +121,7 @@ async function setUp(kind: string) {
   return { origin, agent, get: getPage, getWith, marks, caches };
 }
 
-it('a purge fails until a stalled cache has finished with an old answer that it has received', async () => {
+it('a purge fails while a stalled cache could still store an old response that it received', async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [], purgeTimeout: 1_500 });
   // Node.js would close the idle connection after about a second.
@@ -137,7 +142,7 @@ it('a purge fails until a stalled cache has finished with an old answer that it 
   await agent.purge(held(2), '/page');
 });
 
-it('a purge succeeds although the cache begins an upload on the connection that it ends', async () => {
+it("a purge succeeds even if the cache starts an upload on the connection that's being closed", async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [] });
   const { port } = new URL(
@@ -154,7 +159,7 @@ it('a purge succeeds although the cache begins an upload on the connection that 
   await agent.purge(held(2), '/page');
 });
 
-it('an idle connection of another client does not delay a purge', async () => {
+it("another client's idle connection doesn't delay a purge", async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [], purgeTimeout: 1_000 });
   const { port } = new URL(
@@ -168,11 +173,11 @@ it('an idle connection of another client does not delay a purge', async () => {
   await agent.purge(held(2), '/page');
 });
 
-describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', (kind) => {
+describe.each(Object.keys(CACHES))('the cache agent with a real %s (Debian)', (kind) => {
   const present = installed(kind === 'nginx' ? 'nginx' : 'varnishd');
 
   it.skipIf(!present)(
-    'purges once, in order: a purge overtaken by a newer one is refused',
+    'applies purges once and in order, and rejects one that a newer purge overtook',
     async () => {
       const { origin, agent, get } = await setUp(kind);
       expect(await get()).toBe('content 0001');
@@ -190,19 +195,16 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     },
   );
 
-  it.skipIf(!present)(
-    'serves a page that is never stored to several visitors at once',
-    async () => {
-      const { origin, get } = await setUp(kind);
-      origin.state.headers = { 'cache-control': 'no-store' };
-      await get();
-      origin.state.delayMs = 500;
-      await Promise.all(Array.from({ length: 6 }, () => get()));
-      expect(origin.state.mostAtOnce).toBeGreaterThan(1);
-    },
-  );
+  it.skipIf(!present)('serves an uncacheable page to several visitors concurrently', async () => {
+    const { origin, get } = await setUp(kind);
+    origin.state.headers = { 'cache-control': 'no-store' };
+    await get();
+    origin.state.delayMs = 500;
+    await Promise.all(Array.from({ length: 6 }, () => get()));
+    expect(origin.state.mostAtOnce).toBeGreaterThan(1);
+  });
 
-  it.skipIf(!present)('keeps content that is newer than a late purge', async () => {
+  it.skipIf(!present)("keeps content that's newer than a delayed purge", async () => {
     const { origin, agent, get } = await setUp(kind);
     origin.state.version = 34;
     expect(await get()).toBe('content 0034');
@@ -213,7 +215,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
   });
 
   it.skipIf(!present)(
-    'refuses a refill older than the floor, as from a lagging origin',
+    "rejects a refill from a lagging origin that's older than the last purge",
     async () => {
       const { origin, agent, get } = await setUp(kind);
       origin.state.version = 33;
@@ -226,14 +228,14 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     },
   );
 
-  it.skipIf(!present)('purges a page for all names of the site', async () => {
+  it.skipIf(!present)("purges a page under all of the site's host names", async () => {
     const { origin, agent, getWith } = await setUp(kind);
     const names = ['www.example.com', 'example.com'];
     for (const host of names) expect(await getWith({ host })).toBe('content 0001');
     origin.state.version = 2;
     await agent.purge(held(2), '/page');
     for (const host of names) expect(await getWith({ host })).toBe('content 0002');
-    // All host names share one content, so it must not depend on them.
+    // All host names share one cached copy, so the origin must never see which name was used.
     expect([...origin.state.hosts]).toEqual([new URL(origin.url).host]);
   });
 
@@ -252,7 +254,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     }
   });
 
-  it.skipIf(!present)('serves the page of a client that has logged in to no other', async () => {
+  it.skipIf(!present)("never serves a logged-in client's page to another client", async () => {
     const { origin, get, getWith } = await setUp(kind);
     expect(await getWith({ authorization: 'Bearer a' })).toBe('content 0001');
     origin.state.version = 2;
@@ -262,7 +264,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
   });
 
   it.skipIf(!present)(
-    'never serves a page for another one, and does not cache a page that was cut off',
+    "never serves the wrong page, and doesn't cache a truncated one",
     async () => {
       const { origin, get } = await setUp(kind);
       expect(await get('/a/b')).toBe('content 0001');
@@ -277,7 +279,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
   );
 
   it.skipIf(!present)(
-    'refuses the purge of an agent that was opened for another lock',
+    'rejects a purge from an agent that was opened for another lock',
     async () => {
       const { origin, agent, get, marks, caches } = await setUp(kind);
       await agent.purge(held(2), '/page');
@@ -294,7 +296,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     },
   );
 
-  it.skipIf(!present)('removes content without a token with a purge', async () => {
+  it.skipIf(!present)('a purge removes content that has no token', async () => {
     const { origin, agent, get } = await setUp(kind);
     Object.assign(origin.state, { isVersioned: false, holdMs: 300 });
     const early = get().catch(() => '');
@@ -305,7 +307,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     expect(await get()).toBe('content 0007');
   });
 
-  it.skipIf(!present)('removes content whose token is not valid with a purge', async () => {
+  it.skipIf(!present)('a purge removes content that has an invalid token', async () => {
     const { origin, agent, get } = await setUp(kind);
     Object.assign(origin.state, { isVersioned: false, headers: { 'holdfast-token': '0' } });
     await get();
@@ -335,7 +337,7 @@ describe.each(Object.keys(CACHES))('the cache agent beside a real %s (Debian)', 
     },
   );
 
-  it.skipIf(!present)('does not cache an answer that was fetched before a purge', async () => {
+  it.skipIf(!present)("doesn't cache a response that was fetched before a purge", async () => {
     const { origin, agent, get } = await setUp(kind);
     for (let version = 2; version < 8; version++) {
       const path = `/slow-${version}`;
@@ -364,7 +366,7 @@ it('Varnish purges share a connection, even if the responses are long', async ()
   expect(connections.size).toBeLessThan(5);
 });
 
-it.each([302, 405, 503])('a purge that Varnish answers with %i has failed', async (status) => {
+it.each([302, 405, 503])('a purge fails if Varnish responds with %i', async (status) => {
   const url = await listen(({ url }, response) =>
     response.writeHead(url === '/page' ? status : 200, { location: '/other' }).end(),
   );
@@ -374,8 +376,8 @@ it.each([302, 405, 503])('a purge that Varnish answers with %i has failed', asyn
   });
 });
 
-it('a purge is repeated while a cache serves stored content without a token', async () => {
-  // The redirect is the content of the page; the other page has not been purged.
+it('a purge is retried while a cache still serves content that has no token', async () => {
+  // The page itself is a redirect. The agent must not follow it, because its target wasn't purged.
   const page = { location: '/other', 'cache-control': 'max-age=60' };
   const origin = await listen((_, response) =>
     response.writeHead(301, { ...page, 'holdfast-token': '7' }).end(),
@@ -399,7 +401,7 @@ it('several later holders can repeat the same purge', async () => {
   expect(await agent.floor('/page')).toBe(7);
 });
 
-it('a page whose path is too long for a purge is not stored', async () => {
+it("a page isn't cached if its path is too long to be purged", async () => {
   const headers = { 'cache-control': 'max-age=60' };
   const origin = await listen((_, response) => response.writeHead(200, headers).end());
   const agent = startAgent({ origin, caches: [] });
@@ -411,7 +413,7 @@ it('a page whose path is too long for a purge is not stored', async () => {
 });
 
 it.skipIf(!installed('nginx'))(
-  'a purge does not wait for a visitor that holds the cache lock of nginx',
+  "a purge doesn't wait for a visitor that holds nginx's cache lock",
   async () => {
     const { origin, agent, get } = await setUp('nginx');
     origin.state.delayMs = 50_000;
@@ -457,7 +459,7 @@ it.skipIf(!installed('nginx'))(
   },
 );
 
-it("a cache is purged even if it doesn't respond to the check", async () => {
+it("a cache is purged even if it doesn't respond when the agent checks the page", async () => {
   const url = await listen((request) => request.socket.destroy());
   let purges = 0;
   const caches = [{ url, purge: async () => void purges++ }];
@@ -466,7 +468,7 @@ it("a cache is purged even if it doesn't respond to the check", async () => {
   expect(purges).toBe(1);
 });
 
-it('a purge fails with the reason when a cache still serves old content after some time', async () => {
+it('a purge eventually fails with the reason if a cache keeps serving old content', async () => {
   const url = await listen((_, response) =>
     response.writeHead(200, { 'holdfast-token': '6' }).end(),
   );
@@ -478,7 +480,7 @@ it('a purge fails with the reason when a cache still serves old content after so
   });
 });
 
-it('asks the origin nothing for a client that has left while the mark was read', async () => {
+it("doesn't contact the origin for a client that disconnected while the high-water mark was being read", async () => {
   const { state, url: origin } = await startOrigin();
   const marks = new MemoryMarks();
   const readMark = marks.mark.bind(marks);
@@ -506,18 +508,18 @@ it('asks the origin nothing for a client that has left while the mark was read',
 it.each([
   ['200 OK\r\nTrailer: x', 200],
   ['000 Odd', 502],
-])('the agent outlives an origin that answers %j', async (status, passedOn) => {
+])('the agent survives an origin that responds with %j', async (status, passedOn) => {
   const origin = await listen(({ socket }) =>
     socket.write(`HTTP/1.1 ${status}\r\nContent-Length: 0\r\n\r\n`),
   );
   const agent = startAgent({ origin, caches: [] });
   const url = await listen((request, response) => void agent.serve(request, response));
-  // Only an answer in chunks may announce trailers.
+  // Only a chunked response may announce trailers.
   expect((await fetch(url, { method: 'HEAD' })).status).toBe(passedOn);
 });
 
 describe('the control listener of the cache agent', () => {
-  it('answers 204, 409 with the mark, and 400', async () => {
+  it('responds with 204 to a purge, 409 and the high-water mark to a stale one, and 400 to an invalid one', async () => {
     const origin = await startOrigin();
     const agent = startAgent({ origin: origin.url, caches: [] });
     const url = await listen((request, response) => void agent.control(request, response));
@@ -528,7 +530,7 @@ describe('the control listener of the cache agent', () => {
   });
 });
 
-it('lets caches store an answer to a request with a login only if it says that it is for all', async () => {
+it("only lets caches store the response to an authenticated request if it's marked as shareable", async () => {
   let control = '';
   const origin = await listen((_, response) =>
     response.writeHead(200, { 'cache-control': control, 'holdfast-token': '1' }).end(),
@@ -546,7 +548,7 @@ it('lets caches store an answer to a request with a login only if it says that i
   }
 });
 
-it('never asks the origin whether a page has changed, because a cache could join the answer with an old page', async () => {
+it('strips conditional headers from reads, because a cache could combine a 304 with an old page', async () => {
   const origin = await listen(({ headers }, response) => {
     const isConditional = headers['if-none-match'] ?? headers['if-modified-since'];
     response.writeHead(isConditional ? 304 : 200).end();
@@ -557,7 +559,7 @@ it('never asks the origin whether a page has changed, because a cache could join
   expect((await get(url, { headers })).statusCode).toBe(200);
 });
 
-it('forwards the conditions and the method of a change', async () => {
+it('forwards the conditional and method override headers of a write', async () => {
   const origin = await listen(({ headers }, response) => {
     response.end(`${headers['if-none-match']} ${headers['x-http-method-override']}`);
   });
@@ -567,7 +569,7 @@ it('forwards the conditions and the method of a change', async () => {
   expect(await (await fetch(url, { method: 'POST', headers })).text()).toBe('* PUT');
 });
 
-it('cannot be opened for a semaphore, whose permits would need a floor each', () => {
+it("can't be opened for a semaphore, because each permit would need its own floor", () => {
   const options = {
     lock: 'pages',
     kind: 'semaphore',
@@ -577,7 +579,7 @@ it('cannot be opened for a semaphore, whose permits would need a floor each', ()
   return expect(guardCache('http://127.0.0.1:1', options)).rejects.toThrow("can't protect pages");
 });
 
-it('answers paths that origins could read as another page, but lets no cache store them', async () => {
+it('serves ambiguous paths that an origin could treat as another page, but marks them `no-store`', async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [] });
   const url = await listen((request, response) => void agent.serve(request, response));

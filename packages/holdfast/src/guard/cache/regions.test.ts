@@ -1,3 +1,5 @@
+/** Tests purging pages in several regions, and the outbox that retries unconfirmed purges. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
@@ -23,7 +25,7 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
-/** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
+/** Starts a region whose caches store nothing. `broken` says how many purges each cache rejects. */
 async function startRegion(name: string, broken: readonly number[]) {
   const origin = await listening(
     createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
@@ -48,7 +50,7 @@ async function startRegion(name: string, broken: readonly number[]) {
 }
 
 it('names the caches that have not confirmed a purge', async () => {
-  // This clock advances only in the pauses between attempts, and skips them without waiting.
+  // This clock only advances during the backoff between attempts, and skips it without waiting.
   const clock = new ManualClock();
   const wakeAt = (atMs: number, wake: () => void): (() => void) => {
     clock.advanceTo(Math.max(atMs, clock.now()));
@@ -60,7 +62,7 @@ it('names the caches that have not confirmed a purge', async () => {
   const { region: west } = await startRegion('west', [Infinity, 0]);
   const gone: CacheRegion = { name: 'north', url: 'http://127.0.0.1:1', caches: ['a', 'b'] };
   const unconfirmed = await purgeRegions(GRANT, '/page', [east, west, gone], { clock: hurried });
-  // The agent may have purged some of its caches.
+  // The outcome is unknown because the agent may have purged some of its caches.
   const error = { code: 'unavailable', outcome: 'unknown' };
   expect(unconfirmed).toMatchObject([
     { region: 'west', cache: west.caches[0], error },
@@ -69,7 +71,7 @@ it('names the caches that have not confirmed a purge', async () => {
   ]);
 });
 
-it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything', async (given) => {
+it.each([null, 1.5, 'abc', 0])('rejects the floor %s before it stores anything', async (given) => {
   const floor = given as never;
   const refusal = { code: 'invalid-token' };
   const { agent, region } = await startRegion('east', [0]);
@@ -85,13 +87,16 @@ it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything',
   expect(await outbox.retry()).toEqual([]);
 });
 
-it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
-  const { agent } = await startRegion('east', [0]);
-  const admitted = agent.purge(GRANT, '/page', { floor: floor as never });
-  await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5);
-});
+it.each([5, '5'])(
+  'accepts the floor %j, which is how a database driver may return a token',
+  async (floor) => {
+    const { agent } = await startRegion('east', [0]);
+    const admitted = agent.purge(GRANT, '/page', { floor: floor as never });
+    await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5);
+  },
+);
 
-it('does not take the 204 of another service for a confirmation', async () => {
+it("doesn't mistake another service's 204 for a confirmation", async () => {
   const url = await listening(
     createServer((_, response) => response.writeHead(204).end()),
     closing,
@@ -102,11 +107,11 @@ it('does not take the 204 of another service for a confirmation', async () => {
   ]);
 });
 
-it('an outbox needs a region, or it would drop its purges', () => {
+it('an outbox requires at least one region, because it would otherwise drop its purges', () => {
   return expect(openPurgeOutbox('/nowhere/at/all', [])).rejects.toThrow('at least one region');
 });
 
-it('repeats a purge until all caches have confirmed it', async () => {
+it('retries a purge until all caches have confirmed it', async () => {
   const { region } = await startRegion('east', [2, 1]);
   const waitTimeout = Number.POSITIVE_INFINITY;
   expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout })).toEqual([]);
@@ -128,7 +133,7 @@ it('purges a page after a newer holder of the same lock has purged another one',
   await expect(late).rejects.toMatchObject({ code: 'stale-token' });
 });
 
-it('refuses a region without caches, of which it could report none', async () => {
+it("rejects a region without caches, because it couldn't report any of them as unconfirmed", async () => {
   const region = { name: 'east', url: 'http://127.0.0.1:1', caches: [] };
   await expect(purgeRegions(GRANT, '/page', [region])).rejects.toThrow("doesn't list any caches");
 });
@@ -139,7 +144,7 @@ it('purges the page "/", whose lock has a fixed name', async () => {
   expect(await purgeRegions(grant, '/', [region])).toEqual([]);
 });
 
-it('takes only the answer of an agent for a confirmation or a refusal', async () => {
+it("doesn't treat a login redirect or a 403 from another server as the agent's response", async () => {
   const login = createServer((request, response) => {
     if (request.url === '/login') response.end('Please log in');
     else if (request.url === '/page') response.writeHead(302, { location: '/login' }).end();
@@ -179,7 +184,7 @@ it('a stored purge is not replaced by one with a lower floor', async () => {
   expect(await agent.floor('/page')).toBe(7);
 });
 
-it('the next sender repeats the purges that an earlier one has not finished', async () => {
+it("a new outbox retries the purges that an earlier one didn't finish", async () => {
   const { agent, region } = await startRegion('east', [0]);
   let receive = (): void => {};
   const received = new Promise<void>((resolve) => {
@@ -188,7 +193,7 @@ it('the next sender repeats the purges that an earlier one has not finished', as
   const silent = { ...region, url: await listening(createServer(receive), closing) };
   const open = outboxes();
   const failed = open([silent]);
-  // The sender's process ends while it waits for the answer.
+  // Simulate the sender's process exiting while it waits for the response.
   void failed.purge(GRANT, '/page').catch(() => {});
   await received;
   await failed.close();
@@ -197,7 +202,7 @@ it('the next sender repeats the purges that an earlier one has not finished', as
   expect(await next.retry()).toEqual([]);
   expect(await agent.floor('/page')).toBe(7);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
-  // The confirmed purge is not sent again. The agent would refuse it now.
+  // The confirmed purge isn't sent again. If it were, the agent would now reject it.
   expect(await next.retry()).toEqual([]);
 });
 
@@ -221,7 +226,7 @@ it('an outbox keeps a purge when an earlier one of the same page and grant is co
   expect(await again).toEqual([]);
 });
 
-it('an outbox keeps a purge only while a repetition can help', async () => {
+it('an outbox only keeps a purge as long as retrying it could help', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
@@ -235,7 +240,7 @@ it('an outbox keeps a purge only while a repetition can help', async () => {
   expect(await connected.retry()).toEqual([]);
 });
 
-it('an outbox keeps a purge whose grant was rejected, until a later holder repeats it', async () => {
+it('an outbox keeps a purge whose grant was rejected until a later holder retries it', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const outbox = outboxes()([region]);
   const refused = [{ error: { message: expect.stringContaining('no longer held') } }];
@@ -248,13 +253,14 @@ it('an outbox keeps a purge whose grant was rejected, until a later holder repea
     return grantWith(9);
   };
   expect(await outbox.retry({ renew })).toEqual([]);
-  // The origin has no content of the later holder, so the floor must not rise to its token.
+  // The origin has no content from the later holder, so the page's floor must not rise to that
+  // holder's token.
   expect(await agent.floor('/page')).toBe(7);
   expect(await outbox.retry({ renew })).toEqual([]);
   expect(renewed).toEqual(['page']);
 });
 
-it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
+it("an outbox keeps a purge that's still unconfirmed after a retry with a new grant", async () => {
   const east = await startRegion('east', [0]);
   const west = await startRegion('west', [Infinity]);
   const open = outboxes();
@@ -267,14 +273,14 @@ it('an outbox keeps an unconfirmed purge that it has sent with a new grant', asy
   }
 });
 
-it('refuses a purge up to a token above that of its grant', async () => {
+it("rejects a purge whose floor is higher than its grant's token", async () => {
   const { agent } = await startRegion('east', []);
   const purge = agent.purge({ lock: 'page', token: 7 }, '/page', { floor: 8 });
   await expect(purge).rejects.toMatchObject({ code: 'invalid-argument' });
   expect(await agent.floor('/page')).toBe(0);
 });
 
-it('refuses what no agent would accept', async () => {
+it('rejects an invalid grant or path without contacting any agent', async () => {
   const invalid = { code: 'invalid-argument' };
   await expect(purgeRegions('é', '/page', [])).rejects.toMatchObject(invalid);
   await expect(purgeRegions(GRANT, '/a/../page', [])).rejects.toMatchObject(invalid);

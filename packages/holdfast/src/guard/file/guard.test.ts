@@ -1,3 +1,5 @@
+/** Tests the file guard, including its atomic commits and crash recovery. */
+
 import { spawn, spawnSync } from 'node:child_process';
 import {
   chownSync,
@@ -40,7 +42,7 @@ const files = async (): Promise<string[]> =>
     .sort();
 
 describe('a fenced directory', () => {
-  it('admits a reader of a read-write lock, which keeps older writers out', async () => {
+  it('accepts a reader of a read-write lock, and then rejects older writers', async () => {
     const kind = 'read-write-lock';
     const guard = await guardFiles(root, { lock: 'r', kind });
     await guard.fence({ lock: 'r', kind, mode: 'read', token: 8 });
@@ -56,7 +58,7 @@ describe('a fenced directory', () => {
     const one = await guardFiles(root, { lock: 'r' });
     const two = await guardFiles(root, { lock: 'r' });
     await one.withFence(held(33), (dir) => dir.write('file', 'from client 1'));
-    // Client 1 pauses; its lease runs out; client 2 gets token 34 and writes.
+    // Client 1 pauses and its lease expires. Then client 2 gets token 34 and writes.
     await two.withFence({ lock: 'r', token: 34, holder: 'client 2' }, (dir) =>
       dir.write('file', 'from client 2'),
     );
@@ -75,7 +77,7 @@ describe('a fenced directory', () => {
     await two.close();
   });
 
-  it('refuses every call of a handle once a newer holder has entered', async () => {
+  it('rejects every call on a handle once a newer holder has fenced the directory', async () => {
     await using guard = await guardFiles(root, { lock: 'r' });
     await guard.withFence(held(33), async (dir) => {
       await dir.write('f', 'mine');
@@ -93,7 +95,7 @@ describe('a fenced directory', () => {
     expect(await readdir(join(root, '.holdfast/stage'))).toHaveLength(1);
   });
 
-  it('waits for a paused writer of another file only until a limit, `waitTimeout` or `signal`', async () => {
+  it('stops waiting for a paused writer of another file after a default timeout, `waitTimeout`, or `signal`', async () => {
     const clock = new ManualClock();
     await using guard = await guardFiles(root, { lock: '{name}', clock });
     await guard.fence(held(1, 'known'));
@@ -103,7 +105,8 @@ describe('a fenced directory', () => {
       return paused.promise;
     });
     await locked.promise;
-    // The first name waits in its write, and the second in its fence.
+    // With a known name, the call waits when it writes. With a new name, it waits earlier, when it
+    // fences.
     for (const name of ['known', 'new']) {
       const caller = new AbortController();
       for (const [options, timers, end, code] of [
@@ -123,14 +126,14 @@ describe('a fenced directory', () => {
     expect(await files()).toEqual(['later']);
   });
 
-  it('writes a large content whole', async () => {
+  it('writes a large file completely', async () => {
     await using guard = await guardFiles(root, { lock: 'r' });
     const data = 'é'.repeat(100_000);
     await guard.withFence(held(1), (dir) => dir.write('f', data));
     expect(await content('f')).toBe(data);
   });
 
-  it('lets no other user replace its marks, whatever the umask is', async () => {
+  it("doesn't let other users replace its high-water marks, regardless of the umask", async () => {
     const umask = process.umask(0);
     const directory = await guardFiles(root, { lock: 'r' }).finally(() => process.umask(umask));
     await directory.close();
@@ -147,14 +150,14 @@ describe('a fenced directory', () => {
     await directory.close();
   });
 
-  it('reserves the names with which a process tests the directory', async () => {
+  it('reserves the file names that it uses to probe the directory', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await expect(
       directory.withFence(held(1), (dir) => dir.write('.holdfast-2', '')),
     ).rejects.toThrow("isn't a valid name");
   });
 
-  it('is the same when it is named by a URL', async () => {
+  it("shares its high-water marks whether it's opened by path or by URL", async () => {
     const path = join(root, 'my dir');
     await using one = await guardFiles(path, { lock: 'r' });
     await using two = await guardFiles(pathToFileURL(path).href, { lock: 'r' });
@@ -164,7 +167,7 @@ describe('a fenced directory', () => {
     );
   });
 
-  it('writes, appends and deletes, also several files together', async () => {
+  it('writes, appends to, and deletes files, individually or in one commit', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(1), (dir) => dir.write('draft', 'one'));
     await directory.withFence(held(1), (dir) => dir.append('draft', ' two'));
@@ -198,7 +201,7 @@ describe('a fenced directory', () => {
       'commit',
       (directory, options) => directory.withFence(held(1), (dir) => dir.commit([], options)),
     ],
-  ])('admits a token once with the rule `single-use`: %s', async (_, change) => {
+  ])('accepts a token once with the rule `single-use`: %s', async (_, change) => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
     await expect(change(directory, { rule: 'single-use' })).rejects.toMatchObject({
@@ -207,7 +210,7 @@ describe('a fenced directory', () => {
     await change(directory, {});
   });
 
-  it('refuses a mistyped rule, and a single change instead of a list', async () => {
+  it('rejects a mistyped rule, and a single change instead of a list', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     const change: FileChange = { type: 'write', path: 'a', data: 'x' };
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
@@ -263,7 +266,7 @@ describe('a fenced directory', () => {
     }
   });
 
-  it('stays with its directory when the symbolic link to it is switched', async () => {
+  it('keeps using its original directory when the symbolic link to it is changed', async () => {
     for (const name of ['one', 'two']) mkdirSync(join(root, name));
     const link = join(root, 'current');
     const data = join(link, 'data');
@@ -271,7 +274,8 @@ describe('a fenced directory', () => {
     let commits = 0;
     const onStep = (step: FileStep): void => {
       if (step !== 'marked' || ++commits !== 2) return;
-      // During this commit, a process that finds the other directory removes abandoned files there.
+      // Simulate another process that removes abandoned staged files from the link's new target
+      // during this commit.
       rmSync(join(data, '.holdfast/stage'), { recursive: true });
     };
     await using old = await guardFiles(data, { lock: 'r', onStep });
@@ -311,7 +315,7 @@ describe('a fenced directory', () => {
     for (const each of all) await each.close();
   });
 
-  it('can be opened by many guards at the same time, and none removes the test files of another', async () => {
+  it("can be opened by many guards at once, without any of them removing another's probe files", async () => {
     for (let round = 0; round < 5; round++) {
       const all = await Promise.all(
         Array.from({ length: 8 }, () => guardFiles(root, { lock: 'r' })),
@@ -320,7 +324,7 @@ describe('a fenced directory', () => {
     }
   });
 
-  it('stays open for others when one of them closes it twice', async () => {
+  it('stays open for other guards when one guard is closed twice', async () => {
     const [one, other] = await Promise.all([1, 2].map(() => guardFiles(root, { lock: 'r' })));
     await one!.close();
     await one!.close();
@@ -368,7 +372,7 @@ describe('a fenced directory', () => {
     });
   });
 
-  it('refuses paths outside of it, in its own folder, and ones that cannot be written', async () => {
+  it('rejects paths that are outside the directory, in its private folder, or unwritable', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(1), (dir) => dir.write('file', 'x'));
     mkdirSync(join(root, 'folder'));
@@ -380,7 +384,7 @@ describe('a fenced directory', () => {
       '.',
       '',
       '.holdfast/marks/data.mdb',
-      // On disks that ignore case, this is the same folder.
+      // On a case-insensitive disk, this is the guard's private folder.
       '.holdfaſt/marks/x',
       'a/../.holdfast/x',
       'out/x',
@@ -390,7 +394,7 @@ describe('a fenced directory', () => {
       'folder/',
       'folder/file',
       'nul\0',
-      // The disk stores this name as a\ufffd.
+      // The file system would store this name as a\ufffd.
       'a\ud800',
     ]) {
       await expect(
@@ -420,7 +424,7 @@ describe('a fenced directory', () => {
     await directory.withFence(held(2), (dir) => dir.write('still', 'works'));
   });
 
-  it('undoes a commit that cannot be applied, at whichever change and crash, and blocks no other', async () => {
+  it("rolls back a commit that can't be applied without blocking later commits, wherever it fails or crashes", async () => {
     const changes: FileChange[] = [
       { type: 'write', path: 'new', data: 'x' },
       { type: 'write', path: 'old', data: 'x' },
@@ -436,7 +440,7 @@ describe('a fenced directory', () => {
         await base.withFence(held(1), (dir) => dir.write(name, name));
       let steps = 0;
       const onStep = (step: FileStep): void => {
-        // No file can replace this folder.
+        // A file can't replace this folder, so the commit can't be applied.
         if (step === 'marked') mkdirSync(join(path, 'folder'));
         if (step === 'applying' && ++steps === crashAt) throw new Error('crash');
       };
@@ -465,7 +469,7 @@ describe('a fenced directory', () => {
   it("doesn't use up a token whose commit was rolled back, but rejects older tokens", async () => {
     let isBlocked = false;
     const onStep = (step: FileStep): void => {
-      // No file can replace this folder.
+      // A file can't replace this folder, so the commit can't be applied.
       if (isBlocked && step === 'marked') mkdirSync(join(root, 'folder'), { recursive: true });
     };
     const once = { rule: 'single-use' } as const;
@@ -488,7 +492,7 @@ describe('a fenced directory', () => {
     expect(await content('a')).toBe('three');
   });
 
-  it('still refuses writers that are older than a reader after the commit of a crashed process was undone', async () => {
+  it("still rejects a writer that's older than a reader after rolling back a crashed process's commit", async () => {
     const onStep = (step: FileStep): void => {
       if (step === 'marked') throw new Error('killed');
     };
@@ -498,7 +502,7 @@ describe('a fenced directory', () => {
     );
     await expect(failed).rejects.toMatchObject({ outcome: 'unknown' });
     await crashing.close();
-    // No file can replace this folder.
+    // A file can't replace this folder, so the commit can't be applied.
     mkdirSync(join(root, 'folder'));
     writeFileSync(join(root, 'balance'), '100');
     await using directory = await guardFiles(root, { lock: 'r' });
@@ -548,7 +552,7 @@ describe('a fenced directory', () => {
     expect(String(await reader.withFence(held(9), (dir) => dir.read('f')))).toBe('one two');
   });
 
-  it('refuses links to files, which may have another lock', async () => {
+  it('rejects symbolic links to files, because their targets may belong to another lock', async () => {
     await using directory = await guardFiles(root, { lock: 'd/{name}' });
     await directory.withFence({ lock: 'd/conf', token: 5 }, (dir) => dir.write('conf.json', 'x'));
     symlinkSync('conf.json', join(root, 'latest.json'));
@@ -596,7 +600,7 @@ describe('a fenced directory', () => {
     }
   });
 
-  it('commits the changes as they were at the call', async () => {
+  it('commits the changes as they were when `commit` was called, even if the list is modified later', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     const batch: FileChange[] = [{ type: 'write', path: 'a', data: '1' }];
     await directory.withFence(held(1), (dir) => {
@@ -607,11 +611,12 @@ describe('a fenced directory', () => {
     expect(await files()).toEqual(['a']);
   });
 
-  it('leaves the files of a folder in it to the guard of that folder', async () => {
+  it('rejects writes to a subfolder that has its own guard', async () => {
     await using outer = await guardFiles(root, { lock: 'data' });
     await using inner = await guardFiles(join(root, 'eu'), { lock: 'data' });
     await inner.withFence(held(6, 'data'), (dir) => dir.write('42', 'from 6'));
-    // In a container that only mounts `eu`, this would be the only guard.
+    // A process in a container that only mounts `eu` could only use the inner guard, so the outer
+    // one must stay out.
     await expect(
       outer.withFence(held(7, 'data'), (dir) => dir.write('eu/42', 'x')),
     ).rejects.toThrow('needs its own guard');
@@ -621,14 +626,14 @@ describe('a fenced directory', () => {
     expect(await content('eu/42')).toBe('from 6');
   });
 
-  it('leaves nothing open if it is refused', async () => {
+  it('leaves nothing open if opening fails', async () => {
     await (await guardFiles(root, { lock: 'r' })).close();
     const opening = guardFiles(root, { lock: 'other' });
     await expect(opening).rejects.toMatchObject({ code: 'invalid-argument' });
     expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
 
-  it.skipIf(process.getuid?.() !== 0)('refuses an append-only directory', async () => {
+  it.skipIf(process.getuid?.() !== 0)('rejects an append-only directory', async () => {
     spawnSync('chattr', ['+a', root]);
     try {
       const opening = guardFiles(root, { lock: 'r' });
@@ -699,7 +704,9 @@ describe('a fenced directory', () => {
   });
 });
 
-/** Tries to change `b`, which is a mount point, after `a`. Then changes `a` alone. */
+/**
+ * A program that commits changes to `a` and to `b`, which is a mount point, and then to `a` alone.
+ */
 const MOUNTED = `
 const [, guard, directory] = process.argv;
 const { guardFiles } = await import(guard);
@@ -711,22 +718,25 @@ await fenced.withFence({ lock: 'r', token: 2 }, (dir) => dir.write('a', 'next'))
 await fenced.close();
 `;
 
-it.skipIf(process.getuid?.() !== 0)('refuses to replace a file that is mounted alone', () => {
-  for (const name of ['a', 'b', 'outside']) writeFileSync(join(root, name), 'old');
-  const script = 'mount --bind "$0/outside" "$0/b" && "$@"';
-  const flags = ['--input-type=module', '--eval', MOUNTED];
-  const program = [
-    process.execPath,
-    ...flags,
-    bundled('packages/holdfast/src/guard/file/index.ts'),
-    root,
-  ];
-  const ran = spawnSync('unshare', ['--mount', 'sh', '-c', script, root, ...program]);
-  expect(`${ran.stdout}${ran.stderr}`).toBe('invalid-argument\n'.repeat(2));
-  expect(readFileSync(join(root, 'a'), 'utf8')).toBe('next');
-});
+it.skipIf(process.getuid?.() !== 0)(
+  'refuses to replace a file that is itself a mount point',
+  () => {
+    for (const name of ['a', 'b', 'outside']) writeFileSync(join(root, name), 'old');
+    const script = 'mount --bind "$0/outside" "$0/b" && "$@"';
+    const flags = ['--input-type=module', '--eval', MOUNTED];
+    const program = [
+      process.execPath,
+      ...flags,
+      bundled('packages/holdfast/src/guard/file/index.ts'),
+      root,
+    ];
+    const ran = spawnSync('unshare', ['--mount', 'sh', '-c', script, root, ...program]);
+    expect(`${ran.stdout}${ran.stderr}`).toBe('invalid-argument\n'.repeat(2));
+    expect(readFileSync(join(root, 'a'), 'utf8')).toBe('next');
+  },
+);
 
-/** Opens the directory again and again, and writes a new file each time. Prints the names. */
+/** A program that repeatedly opens the directory, writes a new file, and prints the file's name. */
 const WRITER = `
 const [, guard, directory, name] = process.argv;
 const { guardFiles } = await import(guard);

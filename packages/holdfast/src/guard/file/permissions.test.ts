@@ -1,3 +1,5 @@
+/** Tests that the file guard preserves permissions and doesn't follow planted links. */
+
 import {
   chmodSync,
   chownSync,
@@ -12,7 +14,7 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { guardFiles } from './index.ts';
 
-/** The mode, the owner and the group with which each file was last synced, by its inode. */
+/** The mode, owner, and group that each file had when it was last synced, keyed by inode. */
 const synced = vi.hoisted(
   () => new Map<number, readonly [mode: number, uid: number, gid: number]>(),
 );
@@ -45,7 +47,7 @@ test('the permissions of a replaced file are durable before the content is', asy
   rmSync(root, { recursive: true });
 });
 
-test('a link in the place of the private folder is refused, and its target keeps its mode', async () => {
+test("rejects a private folder that's a symbolic link, without changing its target's mode", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-link-'));
   onTestFinished(() => rmSync(root, { recursive: true }));
   chmodSync(root, 0o755);

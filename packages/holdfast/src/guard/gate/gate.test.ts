@@ -6,7 +6,7 @@ import { type GateHandle, openGate } from './gate.ts';
 const resource = 'door';
 const held = (token: number) => ({ lock: resource, token });
 
-test('a fence leaves a single-use token unused', async () => {
+test("fencing with a single-use token doesn't use it up", async () => {
   await using gate = await openGate(temporaryDirectory());
   const enter = (rule: 'fence' | 'single-use') =>
     gate.withFence(held(5), () => {}, { resource, rule });
@@ -15,7 +15,7 @@ test('a fence leaves a single-use token unused', async () => {
   await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale-token' });
 });
 
-test('a newer holder stops older work between its effects, and cuts none short', async () => {
+test('a newer holder stops an older callback between two steps, never in the middle of one', async () => {
   await using gate = await openGate(temporaryDirectory(), { drain: '10ms' });
   let newer: Promise<number> | undefined;
   const work = async (handle: GateHandle) => {

@@ -1,3 +1,5 @@
+/** Tests that a newer token waits for older operations in other processes. */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -13,7 +15,7 @@ import { RemoteOperation } from './other-processes.ts';
 import { Turnstile } from './turnstile.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
-/** Long enough even for a busy machine. */
+/** This timeout is long enough even for a busy machine. */
 const SOON = { timeout: 10_000 };
 
 let root: string;
@@ -31,7 +33,10 @@ afterEach(async () => {
   rmSync(root, { recursive: true });
 });
 
-/** Starts a process that shares the marks. `turnstile` is its guard. `filesMax` limits its file descriptors. */
+/**
+ * Starts a process that shares the high-water marks. Its guard is named `turnstile`, and `filesMax`
+ * limits its file descriptors.
+ */
 async function start(program: string, filesMax?: number): Promise<ChildProcess> {
   const setUp = `
     const { Turnstile } = await import('${bundled('packages/holdfast/src/guard/gate/turnstile.ts')}');
@@ -53,7 +58,10 @@ const answerOf = async (child: ChildProcess): Promise<unknown> => (await once(ch
 const socketsOf = ({ pid }: ChildProcess): string[] =>
   readdirSync(join(root, 'operations')).filter((name) => name.startsWith(`${pid}-`));
 
-/** Enters with token 33, and reports its abort. Each message is a token to try. `0` ends the operation. */
+/**
+ * A program that starts an operation with token 33, and reports when it's aborted. Each message is
+ * another token to try, and `0` finishes the operation.
+ */
 const HOLDER = `
   const { signal, leave } = await turnstile.enter(held(33), 'r');
   signal.addEventListener('abort', () => process.send(signal.reason.message));
@@ -66,8 +74,8 @@ const HOLDER = `
 `;
 
 /**
- * Enters with token 33, and opens files until it has no free descriptor. The first message closes them, and the second
- * one ends the operation.
+ * A program that starts an operation with token 33, and then opens files until it runs out of
+ * descriptors. The first message closes the files, and the second finishes the operation.
  */
 const FULL = `
   const { closeSync, openSync } = await import('node:fs');
@@ -88,7 +96,7 @@ const FULL = `
 `;
 
 describe('operations in several processes', () => {
-  it('end before a newer token enters, and none begins while it waits', async () => {
+  it('finish before a newer token is accepted, and no older ones start while it waits', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock });
     const other = await start(HOLDER);
@@ -104,14 +112,14 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('end before a newer token enters whose mark another guard has raised', async () => {
+  it('finish before a newer token is accepted, even if another guard already advanced the mark', async () => {
     const clock = new ManualClock();
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
     expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ accepted: true });
     const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
-    // It waits.
+    // A pending timer shows that the newer operation is waiting.
     await expect.poll(() => clock.pending, SOON).toBe(1);
     other.send(0);
     (await newer).leave();
@@ -137,7 +145,7 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('are aborted when they are late, and end with their process', async () => {
+  it('are aborted if they run longer than the drain, and stop blocking when their process dies', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100, abortTimeout: 50 });
     const other = await start(HOLDER);
@@ -158,7 +166,7 @@ describe('operations in several processes', () => {
   });
 
   it.skipIf(process.platform === 'win32')(
-    'end before a newer token enters while their process has no free file descriptors',
+    'finish before a newer token is accepted, even if their process is out of file descriptors',
     async () => {
       const clock = new ManualClock();
       const other = await start(FULL, 200);
@@ -184,7 +192,7 @@ describe('operations in several processes', () => {
     30_000,
   );
 
-  it('wait for each other whatever the names of resources and holders contain', async () => {
+  it('wait for each other, no matter which characters are in the resource and holder names', async () => {
     const name = 'r\nended\r\u2028ended\u2029%';
     const other = await start(`
       const name = ${JSON.stringify(name)};
@@ -203,7 +211,7 @@ describe('operations in several processes', () => {
     await expect.poll(tryNewer, SOON).toContain(stillRunning);
   });
 
-  it('do not wait for a stopped process that has none under the same lock', async () => {
+  it("don't wait for a stopped process that has no operation under the same lock", async () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     other.kill('SIGSTOP');
@@ -211,32 +219,32 @@ describe('operations in several processes', () => {
     const turnstile = new Turnstile(marks, { clock });
     (await turnstile.enter({ lock: 's', token: 1 }, 's')).leave();
     const newer = turnstile.enter(held(34), 'r');
-    // It waits.
+    // A pending timer shows that the newer operation is waiting.
     await expect.poll(() => clock.pending, SOON).toBe(1);
     other.kill('SIGCONT');
     other.send(0);
     (await newer).leave();
-    // The other process answers this only after its first operation has ended.
+    // The other process only responds to this after its first operation has finished.
     other.send(35);
     expect(await answerOf(other)).toBe('in');
     other.kill('SIGSTOP');
     (await turnstile.enter(held(36), 'r')).leave();
   });
 
-  it('end also if their file remains, and is removed later', async () => {
+  it('count as finished even if their file is left behind, and the file is removed later', async () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const folder = join(root, 'operations');
     const [file] = readdirSync(folder).filter((name) => name.includes('_'));
     other.send(0);
     await expect.poll(() => readdirSync(folder)).not.toContain(file);
-    // As if the disk could not be written at the end.
+    // Recreate the file, as if deleting it had failed when the operation finished.
     writeFileSync(join(folder, file!), '');
     (await new Turnstile(marks).enter(held(34), 'r')).leave();
     expect(readdirSync(folder)).not.toContain(file);
   });
 
-  it('of readers overlap, and a writer waits for them', async () => {
+  it("can overlap if they're reads, and a writer waits for them", async () => {
     const grant = { lock: 'r', kind: 'read-write-lock', mode: 'read', token: 33 } as const;
     const other = await start(`
       await new Turnstile(marks, { kind: 'read-write-lock' }).enter(${JSON.stringify(grant)}, 'r', 'fence');
@@ -254,7 +262,7 @@ describe('operations in several processes', () => {
     await expect(writer).rejects.toMatchObject({ code: 'conflict' });
   });
 
-  it('are awaited while this process cannot connect', () => {
+  it("are assumed to be running if their process can't be reached", () => {
     const other = new RemoteOperation(join(root, 'missing'), 'r_33_1-a-0_1');
     expect(other.description).toBe(
       "Process 1, which shares this guard's high-water marks, isn't responding",
@@ -262,7 +270,7 @@ describe('operations in several processes', () => {
     other.close();
   });
 
-  it('begin again only with a token that is not older', async () => {
+  it("can only start again with a token that isn't stale", async () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     other.send(0);
@@ -278,7 +286,7 @@ describe('operations in several processes', () => {
     }
   });
 
-  it('never overlap with those of another token, nor follow newer ones', async () => {
+  it("never overlap with another token's operations, or run after newer ones", async () => {
     const log = join(root, 'log');
     const program = `
       const { appendFileSync } = await import('node:fs');

@@ -1,3 +1,5 @@
+/** Tests the turnstile, which makes a newer token wait until older operations have finished. */
+
 import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -21,7 +23,7 @@ function setUp(options?: TurnstileOptions): { clock: ManualClock; turnstile: Tur
   return { clock, turnstile: new Turnstile(new MemoryMarks(), all) };
 }
 
-/** Lets a newer operation give up, because an older one does not end. */
+/** Advances the clock until a newer operation gives up on an older one that never finishes. */
 async function giveUp(newer: Promise<Acceptance>, clock: ManualClock): Promise<void> {
   newer.catch(() => {});
   for (const ms of [DRAIN_MS, ABORT_MS]) {
@@ -32,7 +34,7 @@ async function giveUp(newer: Promise<Acceptance>, clock: ManualClock): Promise<v
 }
 
 describe('the turnstile', () => {
-  it('admits a newer token only after the older operations have ended', async () => {
+  it('only accepts a newer token after older operations have finished', async () => {
     const { turnstile } = setUp();
     const older = [await turnstile.enter(held(33), 'r'), await turnstile.enter(held(33), 'r')];
     const order: string[] = [];
@@ -48,7 +50,7 @@ describe('the turnstile', () => {
     await turnstile.enter({ lock: 'another', token: 1 }, 'another');
   });
 
-  it('leaves nothing on an operation that hangs for each request that has given up', async () => {
+  it("doesn't leak a listener on a hung operation for each request that gives up on it", async () => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(held(33), 'r');
     const operations = (globalThis as Record<symbol, unknown>)[Symbol.for('holdfast.operations-1')];
@@ -82,7 +84,7 @@ describe('the turnstile', () => {
     rmSync(root, { recursive: true });
   });
 
-  it('waits for the operations of guards that know the directory of the marks by another path', async () => {
+  it('waits for the operations of guards that reach the same marks through another path', async () => {
     const root = mkdtempSync(join(tmpdir(), 'holdfast-turnstile-'));
     const [old, moved] = [join(root, 'old'), join(root, 'moved')];
     const clock = new ManualClock();
@@ -132,7 +134,7 @@ describe('the turnstile', () => {
     }
   });
 
-  it('drains the operations that wait for their admission, too', async () => {
+  it('also waits at close for operations that are still waiting to start', async () => {
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
     const turnstile = new Turnstile(marks, { clock });
     const older = await turnstile.enter(held(33), 'r');
@@ -152,7 +154,7 @@ describe('the turnstile', () => {
     await expect(refused).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('aborts older operations that do not end in time, and refuses the newer one if that has no effect', async () => {
+  it("aborts older operations that don't finish in time, and rejects the newer one if they still don't", async () => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(held(33), 'r');
     const newer = turnstile.enter(held(34), 'r');
@@ -194,7 +196,7 @@ describe('the turnstile', () => {
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });
 
-  it('refuses effects of an operation that has ended', async () => {
+  it('rejects further steps of an operation that has finished', async () => {
     const { turnstile } = setUp();
     const { ensure, leave } = await turnstile.enter(held(33), 'r');
     ensure();
@@ -202,7 +204,7 @@ describe('the turnstile', () => {
     expect(ensure).toThrow('The callback for "r" has already finished. Await all of its steps');
   });
 
-  it('does not use up a single-use token that was refused because of older operations', async () => {
+  it('does not use up a single-use token that was rejected because of older operations', async () => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(held(33), 'r');
     const newer = turnstile.enter(held(34), 'r', 'single-use');
@@ -214,7 +216,7 @@ describe('the turnstile', () => {
     });
   });
 
-  it('refuses an operation if a newer one came while it waited', async () => {
+  it('rejects an operation if a newer one arrived while it was waiting', async () => {
     const { turnstile } = setUp();
     const first = await turnstile.enter(held(1), 'r');
     const second = turnstile.enter(held(2), 'r');

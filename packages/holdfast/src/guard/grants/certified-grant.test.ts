@@ -44,7 +44,7 @@ async function start() {
   return { clock, directory, group, locks, witnesses, open, read, guard: await open() };
 }
 
-test('withLock certifies, and its handle works across renewals until they fail', async () => {
+test('withLock gets its grant certified, and its handle keeps working until a renewal fails', async () => {
   const { guard, clock, group, read } = await start();
   const passLease = async () => {
     for (let i = 0; i < 120; i++) {
@@ -65,7 +65,7 @@ test('withLock certifies, and its handle works across renewals until they fail',
   await expect(guard.withLock(['a', 'b'], write)).rejects.toMatchObject({ code: 'unsupported' });
 });
 
-test('only the certified grant itself opens the guard', async () => {
+test('only accepts the exact grant that was certified', async () => {
   const { guard, locks, witnesses, open, group } = await start();
   const refuse = (shown: unknown, code = 'invalid-proof') =>
     expect(guard.withFence(shown as string, write)).rejects.toMatchObject({ code });
@@ -102,7 +102,7 @@ test('a certificate that expires in the middle of a commit changes nothing', asy
   expect(read).toThrow('ENOENT');
 });
 
-test('the first certified grant closes a directory to guards without witnesses', async () => {
+test('once a directory has seen a certified grant, it rejects guards without witnesses', async () => {
   const { guard, open } = await start();
   const plain = await open({ witnesses: undefined });
   await plain.withLock('a', async (files) => {
@@ -113,7 +113,7 @@ test('the first certified grant closes a directory to guards without witnesses',
   await guard.withLock('a', write);
 });
 
-test('all other guards refuse the option', async () => {
+test("guards that don't support witnesses reject the `witnesses` option", async () => {
   const { witnesses } = await start();
   const options = { witnesses, lock: 'a' } as never;
   const url = 'http://127.0.0.1:1';

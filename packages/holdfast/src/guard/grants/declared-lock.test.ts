@@ -26,7 +26,7 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
-/** Acts on the resource "printer" through a guard with these options. */
+/** Uses the resource "printer" through a guard with the given options. */
 type Act = (options: GuardOptions, grant: object) => Promise<unknown>;
 
 const enter = async (guard: HttpGuard, resource: string, grant: object): Promise<void> => {
@@ -35,7 +35,7 @@ const enter = async (guard: HttpGuard, resource: string, grant: object): Promise
   });
 };
 
-/** Each opens the store again for each operation, like a different process. */
+/** Each of these reopens the store for every operation, like a separate process would. */
 const KINDS: Record<string, () => Act> = {
   http: () => async (options, grant) => {
     const marks = FileMarks.open(root);
@@ -71,7 +71,7 @@ const KINDS: Record<string, () => Act> = {
 };
 
 function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
-  it('accepts only grants of the lock that was declared first, and names it when it refuses others', async () => {
+  it('only accepts grants for the lock that was declared first, and names that lock when it rejects others', async () => {
     const act = start();
     await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 5 });
     const other = act({}, { lock: 'printer', token: 9 });
@@ -107,7 +107,7 @@ describe.each(Object.entries(KINDS))('a guard (%s)', (kind, start) =>
   refusesAnotherLock(start, kind === 'stream'),
 );
 
-it('locks for many resources with the same name and different kinds are independent', async () => {
+it('lock patterns with the same name but different kinds are independent', async () => {
   const marks = new MemoryMarks();
   const offices = { lock: 'office' };
   const shared = { ...offices, kind: 'read-write-lock' } as const;
@@ -115,7 +115,7 @@ it('locks for many resources with the same name and different kinds are independ
   await enter(new HttpGuard(marks, shared), 'b', { ...shared, mode: 'write', token: 5 });
 });
 
-it('a permit is refused if a lock was declared before', async () => {
+it('a semaphore permit is rejected if a plain lock was declared first', async () => {
   const marks = new MemoryMarks();
   await enter(new HttpGuard(marks), 'r', { lock: 'r', token: 5 });
   const permits = new HttpGuard(marks, { kind: 'semaphore' });
@@ -123,7 +123,7 @@ it('a permit is refused if a lock was declared before', async () => {
   await expect(enter(permits, 'r', permit)).rejects.toMatchObject({ code: 'wrong-lock' });
 });
 
-it('a placeholder that no guard knows is refused', async () => {
+it('rejects a lock pattern with an unknown placeholder', async () => {
   const options = { lock: 'orders/{id}' };
   expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow(
     '{id} in the lock pattern "orders/{id}"',
@@ -135,7 +135,7 @@ it('a placeholder that no guard knows is refused', async () => {
   expect(existsSync(join(root, 'files'))).toBe(false);
 });
 
-it('a guard of another process is refused, too, if it declares another lock', async () => {
+it('a guard in another process is also rejected if it declares a different lock', async () => {
   const program = `
     const { guardHttp } = await import(${JSON.stringify(bundled('packages/holdfast/src/guard/http/index.ts'))});
     const guard = await guardHttp(${JSON.stringify(root)}, { lock: 'theirs' });

@@ -1,11 +1,13 @@
+/** Tests how a guard parses and validates the grants that it's given. */
+
 import { describe, expect, it } from 'vitest';
 import { GrantVerifier } from './grant-verifier.ts';
 import { presentedFromText } from './presented-grant.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 
-describe('a verifier', () => {
-  it('reads the text of a tick', async () => {
+describe('a grant verifier', () => {
+  it('reads the grant from a serialized scheduled run', async () => {
     const text = JSON.stringify({
       grant: { token: '5', grant: { lock: 'r', token: '5' } },
     });
@@ -14,14 +16,14 @@ describe('a verifier', () => {
     expect(verified).toMatchObject({ token: 5, holder: 'ann' });
   });
 
-  it('says that an `await` is missing', async () => {
+  it('points out a missing `await` when it gets a promise', async () => {
     const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1)) as never, {
       resource: 'r',
     });
     await expect(verifying).rejects.toThrow('got a promise');
   });
 
-  it('takes the value of a header, unless it is missing or repeated', async () => {
+  it("accepts a header's value, unless the header is missing or repeated", async () => {
     const verifier = new GrantVerifier('test', {});
     const text = JSON.stringify({ ...held(5), sessionId: 'a' });
     expect((await verifier.verify([text], { resource: 'r' }))[0]).toMatchObject({
@@ -35,7 +37,7 @@ describe('a verifier', () => {
     }
   });
 
-  it('lets a received grant enter only where one lock is named', async () => {
+  it('only accepts a serialized grant if the guard or the call names a specific lock', async () => {
     const received = { lock: 'seats/1', token: 5 };
     const live = { ...received, ensureHeld() {} };
     const enter = (grant: typeof received, declared?: string, lock?: string) =>
@@ -69,7 +71,7 @@ describe('a verifier', () => {
     });
   });
 
-  it('ignores the error of a hook, also of an async one', async () => {
+  it('ignores errors from hooks, including async ones', async () => {
     const fail = (): never => {
       throw new Error('metrics are down');
     };
@@ -80,7 +82,7 @@ describe('a verifier', () => {
     }
   });
 
-  it('reads the options in the text that a client has sent', async () => {
+  it("reads the grant and the holder's name from the JSON that a client sent", async () => {
     const verifier = new GrantVerifier('test', {});
     const needed = { lock: 'orders/42', kind: 'lock' } as const;
     const verify = (sent: object, header?: string) =>

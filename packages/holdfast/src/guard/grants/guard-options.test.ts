@@ -1,4 +1,7 @@
-/** A mistyped option must not silently switch off a protection. */
+/**
+ * Tests that every guard rejects mistyped options, which could otherwise silently turn off a
+ * protection.
+ */
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { freshDirectory } from '#support/servers/daemon.ts';
@@ -17,7 +20,7 @@ const device = new Duplex({ read() {}, write() {} });
 const unreachable = (): Promise<never> => Promise.reject(new Error('must not be called'));
 const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
 
-/** Opens each guard with these options beside its own. */
+/** Opens each guard with the given options in addition to the ones that it requires. */
 const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
   postgres: (options) => createHoldfast({ begin: unreachable, unsafe: unreachable }, options),
   file: (options) => guardFiles('/nowhere/at/all', { lock: 'a', ...options }),
@@ -34,7 +37,7 @@ const rejectionOf = (name: string): object => ({
   message: expect.stringContaining(`Unknown option "${name}"`),
 });
 
-test.each(Object.entries(GUARDS))('%s: an unknown option is refused', async (_name, open) => {
+test.each(Object.entries(GUARDS))('%s: an unknown option is rejected', async (_name, open) => {
   await expect((async () => open({ lok: 'a' }))()).rejects.toMatchObject(rejectionOf('lok'));
 });
 
@@ -42,32 +45,39 @@ test.each<[string, string, () => unknown]>([
   ['a route', 'method', () => proxy({ resource: 'a', method: ['PUT'] })],
   ['an object store', 'time', () => guardObjects({ ...store, time: 1 } as never, { lock: 'a' })],
   ['nginx', 'level', () => nginxCache({ url: 'http://a', directory: 'a', level: '1' } as never)],
-])('%s: an unknown option is refused', async (_name, option, open) => {
+])('%s: an unknown option is rejected', async (_name, option, open) => {
   await expect((async () => open())()).rejects.toMatchObject(rejectionOf(option));
 });
 
-test.each(Object.entries(GUARDS))('%s: an unknown kind of lock is refused', async (_name, open) => {
-  const message = expect.stringContaining(
-    '`kind` option must be one of lock, read-write-lock, semaphore',
-  );
-  const refusal = { code: 'invalid-argument', message };
-  await expect((async () => open({ kind: 'readwrite-lock' }))()).rejects.toMatchObject(refusal);
-});
+test.each(Object.entries(GUARDS))(
+  '%s: an unknown kind of lock is rejected',
+  async (_name, open) => {
+    const message = expect.stringContaining(
+      '`kind` option must be one of lock, read-write-lock, semaphore',
+    );
+    const refusal = { code: 'invalid-argument', message };
+    await expect((async () => open({ kind: 'readwrite-lock' }))()).rejects.toMatchObject(refusal);
+  },
+);
 
 test.each([
   ['a route without a resource', "isn't a valid resource name", () => proxy({})],
   [
-    'a method as text',
+    "a method that's a string",
     '`methods` must be an array',
     () => proxy({ resource: 'a', methods: 'PUT' }),
   ],
-  ['a path as text', '`path` must be a regular', () => proxy({ resource: 'a', path: '/a' })],
   [
-    'a mistyped rule of a route',
+    "a path that's a string",
+    '`path` must be a regular',
+    () => proxy({ resource: 'a', path: '/a' }),
+  ],
+  [
+    'a route with a mistyped rule',
     '`rule` option must be',
     () => proxy({ resource: 'a', rule: 'once' }),
   ],
-])('an HTTP guard refuses %s', async (_what, problem, open) => {
+])('an HTTP guard rejects %s', async (_what, problem, open) => {
   await expect(open()).rejects.toThrow(problem);
 });
 
@@ -88,7 +98,7 @@ test.each<[string, () => unknown]>([
   ],
   ['Remove the `markRetention` option', () => GUARDS.object!({ markRetention: '1d' })],
   ['a separate lock for each name', () => GUARDS.file!({ markRetention: '1d' })],
-])('a wrong argument is refused when the guard is made: %s', async (problem, open) => {
+])('rejects an invalid argument when the guard is created: %s', async (problem, open) => {
   const refusal = { code: 'invalid-argument', message: expect.stringContaining(problem) };
   await expect((async () => open())()).rejects.toMatchObject(refusal);
 });

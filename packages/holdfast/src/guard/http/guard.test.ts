@@ -82,7 +82,7 @@ const startHono: Start = (guard, work) => {
   return listen(serveHono({ fetch: app.fetch, port: 0, hostname: '127.0.0.1' }) as Server);
 };
 
-/** As in the documentation. */
+/** The error handler that the documentation shows for each framework. */
 const PROBLEMS: Readonly<Record<string, Start>> = {
   'node:http': startNode,
   Express: startExpress((error, _request, response, next) => {
@@ -107,7 +107,7 @@ const put = (url: string, token?: unknown, signal: AbortSignal | null = null): P
 const newGuard = (options = {}): HttpGuard => new HttpGuard(new MemoryMarks(), options);
 
 describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
-  it('gets the result of its work, and a refused client the status', async () => {
+  it("gets its callback's result, while a rejected client gets the matching HTTP status", async () => {
     const url = await start(newGuard(), async ({ token, resource }) => `${resource} ${token}`);
     const answer = await put(url, '34');
     expect([answer.status, await answer.text()]).toEqual([200, 'r 34']);
@@ -117,7 +117,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     expect((await put(url, '{"lock":"q","token":35}')).status).toBe(403);
   });
 
-  it('acknowledges a grant to its holder, or tells it the reason of the refusal', async () => {
+  it('tells a `guardedService` client whether its grant was accepted, and if not, why', async () => {
     await using service = await guardedService(await start(newGuard(), async () => 'done'));
     const send = (lock: string, token: number) =>
       service.withFence({ lock, token }, async (fetch) =>
@@ -128,7 +128,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
   });
 
-  it('answers 409 when a newer holder has come, and lets that one in after its work', async () => {
+  it('responds with 409 when a newer holder arrives, and lets that holder in once the callback has stopped', async () => {
     const url = await start(newGuard({ drain: 0 }), async ({ token, signal, ensure }) => {
       if (token !== 33) return 'done';
       begun.resolve();
@@ -143,7 +143,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     expect((await older).status).toBe(409);
   });
 
-  it('goes on working without its client, and the next holder waits', async () => {
+  it('keeps running after its client disconnects, and the next holder waits for it', async () => {
     const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const stored: string[] = [];
     const url = await start(newGuard({ drain: 0, abortTimeout: 20 }), async ({ token }) => {
@@ -176,7 +176,7 @@ it.each(Object.entries(PROBLEMS))('%s can send the problem document', async (_ki
   expect(rejectionOf(ended.status, await ended.text())).toMatchObject({ code: 'lock-lost' });
 });
 
-it.each(['Express', 'Fastify'])('%s answers other errors as before', async (kind) => {
+it.each(['Express', 'Fastify'])('%s handles unrelated errors as usual', async (kind) => {
   const invalid = Object.assign(new Error('the name is too long'), {
     status: 422,
     statusCode: 422,
@@ -224,11 +224,11 @@ async function* steps(save: () => Promise<void>): AsyncGenerator<string> {
   yield 'saved';
 }
 
-describe('after a client has left during a change', () => {
+describe('after a client disconnects during a write', () => {
   it.each<[string, Handle]>([
     ['with a callback', (save) => new Promise<void>((done) => void save().then(done))],
     [
-      'in a loop that writes the answer',
+      'in a loop that writes the response',
       async (save, response) => {
         for await (const line of steps(save)) response.write(line);
       },
@@ -238,7 +238,7 @@ describe('after a client has left during a change', () => {
       'a stream from a generator',
       (save, response) => pipeline(Readable.from(steps(save)), response),
     ],
-  ])('the next holder waits for the change: %s', async (_name, handle) => {
+  ])('the next holder waits for the write to finish: %s', async (_name, handle) => {
     const { stored, finish, newer } = await leaveDuring(handle);
     const waiting = newer();
     await pause(50);
@@ -270,16 +270,19 @@ describe('after a client has left during a change', () => {
         return pipeline(Readable.from(['x']), transform, response);
       },
     ],
-  ])('`ensure()` refuses a change that its work no longer awaits: %s', async (_name, handle) => {
-    const { stored, finish, newer } = await leaveDuring(handle);
-    expect((await newer()).status).toBe(200);
-    finish();
-    await pause(50);
-    expect(stored).toEqual(['34']);
-  });
+  ])(
+    '`ensure()` rejects a write that the callback is no longer awaiting: %s',
+    async (_name, handle) => {
+      const { stored, finish, newer } = await leaveDuring(handle);
+      expect((await newer()).status).toBe(200);
+      finish();
+      await pause(50);
+      expect(stored).toEqual(['34']);
+    },
+  );
 });
 
-it('an upload that passes the signal on ends when a newer holder comes, although its client is paused', async () => {
+it('an upload that uses the signal is aborted when a newer holder arrives, even if its client is paused', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'holdfast-upload-'));
   closing.push(() => rm(directory, { recursive: true }));
   const guard = newGuard({ drain: 20 });
@@ -307,7 +310,7 @@ it('an upload that passes the signal on ends when a newer holder comes, although
 describe('withFence', () => {
   const request = { headers: { 'holdfast-token': '5' } };
 
-  it('says what to write if it would protect nothing', async () => {
+  it("explains the correct usage when it's called in a way that would protect nothing", async () => {
     const run = (...args: unknown[]): Promise<unknown> =>
       Reflect.apply(HttpGuard.prototype.withFence, newGuard(), args);
     const work = async (): Promise<void> => {};
@@ -337,7 +340,7 @@ describe('withFence', () => {
     await expect(buy()).rejects.toMatchObject({ code: 'stale-token', status: 409 });
   });
 
-  it('adds no name to a large file of marks that a client may have invented', async () => {
+  it("doesn't add new resource names to a large mark file, because a client may have made them up", async () => {
     const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
     const marks = FileMarks.open(root);
     closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
@@ -355,7 +358,7 @@ describe('withFence', () => {
     expect(await run('2', 'known')).toBe('done');
   });
 
-  it('tells no client to repeat work that may have been done', async () => {
+  it('never tells a client to retry a request that may have taken effect', async () => {
     const guard = newGuard();
     const within = newGuard({ drain: 0, abortTimeout: 0 });
     const finish = Promise.withResolvers<void>();
@@ -422,7 +425,7 @@ describe('withFence', () => {
     expect(rejectionOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
   });
 
-  it('aborts the other steps when one has failed, before newer holders enter', async () => {
+  it('aborts the remaining steps when one fails, before it lets newer holders in', async () => {
     const guard = newGuard();
     const stored: string[] = [];
     const broken = new Error('broken');
@@ -444,14 +447,14 @@ describe('withFence', () => {
     expect(stored).toEqual(['6']);
   });
 
-  it('leaves the signal to a stream that it has returned', async () => {
+  it("doesn't abort the signal after returning, because a returned stream may still use it", async () => {
     const { signal } = await newGuard().withFence(request, async (admitted) => admitted, {
       resource: 'r',
     });
     expect(signal.aborted).toBe(false);
   });
 
-  it('throws the errors of its work, and lets newer holders in', async () => {
+  it("rethrows its callback's errors, and then lets newer holders in", async () => {
     const guard = newGuard({ drain: 60_000 });
     const broken = new Error('broken');
     await expect(

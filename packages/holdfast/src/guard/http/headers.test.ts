@@ -1,3 +1,5 @@
+/** Tests which request headers the reverse proxy rejects or drops. */
+
 import type { IncomingMessage } from 'node:http';
 import { expect, it } from 'vitest';
 import { forwardedRequest } from './headers.ts';
@@ -7,12 +9,12 @@ function requestWith(headers: object): IncomingMessage {
   return { method: 'GET', headers, rawHeaders } as IncomingMessage;
 }
 
-it('refuses a request with so many headers that Node.js may have left some out', () => {
+it('rejects a request with so many headers that Node.js may have dropped some', () => {
   const headers = Object.fromEntries(Array.from({ length: 1_000 }, (_, i) => [`h${i}`, '']));
   expect(() => forwardedRequest(requestWith(headers))).toThrow('too many headers (1000 or more)');
 });
 
-it('refuses a request without `Host` in HTTP/1.1, but not in HTTP/1.0', () => {
+it('rejects a request without `Host` in HTTP/1.1, but not in HTTP/1.0', () => {
   const forward = (httpVersion: string, headers: object) => () =>
     forwardedRequest(Object.assign(requestWith(headers), { httpVersion }));
   expect(forward('1.1', {})).toThrow('`Host` header is missing');
@@ -20,7 +22,7 @@ it('refuses a request without `Host` in HTTP/1.1, but not in HTTP/1.0', () => {
   expect(forward('1.0', {})).not.toThrow();
 });
 
-it('drops headers that replace the method or the path, and all names with underscores', () => {
+it('drops headers that override the method or the path, and any header with an underscore', () => {
   const headers = {
     'x-original-url': '/admin',
     'x-forwarded-prefix': '/admin',
@@ -36,7 +38,7 @@ it('drops headers that replace the method or the path, and all names with unders
   expect(forwarded.headers).toEqual({ 'x-request-id': '7' });
 });
 
-it('refuses a host that would replace the path when a service builds its URL', () => {
+it('rejects a host that would replace the path when a service builds its URL', () => {
   const forward = (headers: object) => () => forwardedRequest(requestWith(headers));
   for (const host of ['a/orders/42?', 'a\\orders', 'a#', 'u@a', '']) {
     expect(forward({ host })).toThrow('`host` header is invalid');

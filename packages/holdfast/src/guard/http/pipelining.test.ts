@@ -34,7 +34,7 @@ const guard = (): Turnstile => new Turnstile(new MemoryMarks(), { drain: 50, abo
 
 it("a client that disconnects with a queued request doesn't block a newer holder", async () => {
   const begun = Promise.withResolvers<void>();
-  // Answers only the newer token.
+  // This service only responds to the newer token.
   const service = createServer((request, response) => {
     begun.resolve();
     if (request.url === '/newer') response.end('done');
@@ -49,7 +49,7 @@ it("a client that disconnects with a queued request doesn't block a newer holder
   expect(await post(`${url}/newer`, '34')).toBe(200);
 });
 
-it('the proxy refuses an upgrade only after the answers before it', async () => {
+it('the proxy sends the responses to earlier requests before it rejects an upgrade', async () => {
   const begun = Promise.withResolvers<() => void>();
   const service = createServer((_request, response) => {
     begun.resolve(() => response.end('done'));
@@ -65,9 +65,10 @@ it('the proxy refuses an upgrade only after the answers before it', async () => 
   expect((await answers).match(/HTTP\/1.1 \d+/g)).toEqual(['HTTP/1.1 200', 'HTTP/1.1 501']);
 });
 
-// By default Node.js itself refuses an unknown `Expect` or a missing `Host`, and queues these refusals without a limit.
+// By default, Node.js rejects an unknown `Expect` or a missing `Host` by itself, and queues those
+// responses without a limit.
 it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
-  'a client that sends requests with %j without end loses its connection',
+  'disconnects a client that endlessly pipelines requests with %j',
   async (headers) => {
     const upstream = await listen(createServer(() => {}));
     const url = await listen(proxyServer(guard(), { upstream }));
@@ -77,7 +78,7 @@ it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
   },
 );
 
-it('a cache that leaves with requests in the queue leaves no connection to the origin', async () => {
+it('a cache that disconnects with requests still queued leaves no connections to the origin open', async () => {
   const begun = Promise.withResolvers<void>();
   const origin = createServer(() => begun.resolve());
   const agent = new CacheAgent(new MemoryMarks(), { origin: await listen(origin), caches: [] });

@@ -36,7 +36,7 @@ function service(effects: string[]): RequestListener {
     try {
       for await (const chunk of request) body += chunk;
     } catch {
-      // Cut off: an incomplete request has no effect.
+      // The request was cut off, and an incomplete request has no effect.
       return;
     }
     effects.push(body);
@@ -53,7 +53,7 @@ describe('the reverse proxy', () => {
     return await listen(proxyServer(guard, { upstream, resource: 'r' }));
   };
 
-  it('reads on after it has refused an upload, so that the client gets the answer', async () => {
+  it('keeps reading a rejected upload, so that the client gets the response', async () => {
     const { port } = new URL(await start(guardWith(), []));
     const socket = connect({ port: Number(port), host: '127.0.0.1', allowHalfOpen: true });
     closing.push(() => socket.destroy());
@@ -64,7 +64,7 @@ describe('the reverse proxy', () => {
     expect(await new Promise((resolve) => socket.write(body, resolve))).toBeFalsy();
   });
 
-  it('survives pipelined requests behind a refused upload, whose client resets the connection', async () => {
+  it('survives a client that pipelines requests behind a rejected upload and then resets the connection', async () => {
     const url = await start(guardWith(), []);
     const socket = connect(Number(new URL(url).port), '127.0.0.1');
     const upload = 'PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx';
@@ -73,7 +73,7 @@ describe('the reverse proxy', () => {
     expect((await post(url, '5', 'x')).status).toBe(200);
   });
 
-  it('ends a silent answer whose client has left behind a pipelined upload', async () => {
+  it('closes an idle response when its client disconnects with a pipelined upload still queued', async () => {
     const ended = Promise.withResolvers<void>();
     const silent: RequestListener = (_, response) =>
       response.once('close', ended.resolve).write('.');
@@ -87,7 +87,7 @@ describe('the reverse proxy', () => {
     await within(ended.promise, 'the end of the answer');
   });
 
-  it('answers 409 to a stale token, 428 to a missing one, and 400 to an invalid one', async () => {
+  it('responds with 409 to a stale token, 428 to a missing one, and 400 to an invalid one', async () => {
     const effects: string[] = [];
     const url = await start(guardWith(), effects);
     const first = await post(url, '34', 'first');
@@ -122,7 +122,7 @@ describe('the reverse proxy', () => {
     expect(effects.filter(Boolean)).toEqual(['first', 'again']);
   });
 
-  it('limits the time for the headers of a request, but not for an upload', () => {
+  it('times out slow request headers, but not a slow upload', () => {
     const server = proxyServer(guardWith(), { upstream: 'http://127.0.0.1:1' });
     expect(server).toMatchObject({ headersTimeout: 60_000, requestTimeout: 0 });
   });
@@ -139,7 +139,7 @@ it('a lock that protects all resources also protects the one with its own name',
 });
 
 describe('requests in flight when a newer token arrives', () => {
-  it('are cut off until the service has received all of them', async () => {
+  it("are cut off if the service hasn't fully received them yet", async () => {
     const effects: string[] = [];
     const upstream = await listen(createServer(service(effects)));
     const guard = guardWith({ drain: 50, abortTimeout: 2_000 });
@@ -157,7 +157,7 @@ describe('requests in flight when a newer token arrives', () => {
     expect(effects).toEqual(['newer']);
   });
 
-  it('are awaited after the service has received all of them', async () => {
+  it('are waited for if the service has fully received them', async () => {
     const effects: string[] = [];
     const upstream = await listen(
       createServer(async (request, response) => {
@@ -178,7 +178,7 @@ describe('requests in flight when a newer token arrives', () => {
     expect(effects).toEqual(['older', 'newer']);
   });
 
-  it('have an unknown outcome when the service closes the connection instead of answering', async () => {
+  it('have an unknown outcome if the service closes the connection without responding', async () => {
     const clock = new ManualClock();
     const received = Promise.withResolvers<Socket>();
     const upstream = await listen(
@@ -193,7 +193,7 @@ describe('requests in flight when a newer token arrives', () => {
     const connection = await received.promise;
     const newer = post(`${url}/newer`, '34', 'newer');
     await expect.poll(() => clock.pending, { timeout: 30_000 }).toBe(1);
-    // The older request is aborted.
+    // Advance the clock until the older request is aborted.
     clock.advance(60_000);
     await expect.poll(() => clock.pending, { timeout: 30_000 }).toBe(1);
     connection.destroy();
@@ -203,7 +203,7 @@ describe('requests in flight when a newer token arrives', () => {
     expect((await newer).status).toBe(200);
   });
 
-  it('are cut off when their client does not read a large answer', async () => {
+  it("are cut off if their client doesn't read a large response", async () => {
     const large = Buffer.alloc(16 * 1_024 * 1_024);
     const upstream = await listen(
       createServer((request, response) => response.end(request.url === '/' ? large : 'done')),
@@ -267,7 +267,7 @@ describe('a request through the proxy', () => {
     }
   });
 
-  it('ignores an offer of HTTP/2, as from the HTTP client of Java', async () => {
+  it("ignores an HTTP/2 upgrade offer, like the one that Java's HTTP client sends", async () => {
     const upstream = await listen(createServer((request, response) => request.pipe(response)));
     const url = await listen(proxyServer(guardWith(), { upstream }));
     const connections = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -309,7 +309,8 @@ describe('a request through the proxy', () => {
     const out = httpRequest(url, { method: 'PUT', headers: { 'holdfast-token': '1' } });
     const answered = once(out, 'response');
     out.write(chunk);
-    // The answer begins before the request has ended, so the proxy does not wait for the whole request.
+    // The response starts before the request has ended, which shows that the proxy doesn't buffer
+    // the request.
     const [incoming] = await answered;
     expect(incoming.headers['x-seen']).toBe('none');
     expect(incoming.headers['set-cookie']).toEqual(['a=1', 'b=2']);
@@ -324,7 +325,7 @@ describe('a request through the proxy', () => {
   });
 
   it.each(['000 Odd', '099 Odd', '101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x'])(
-    'answers 502 when the service answers %j, and lets newer tokens in',
+    'responds with 502 when the service responds with %j, and still accepts newer tokens',
     async (status) => {
       const service = createServer(({ socket }) =>
         socket.write(`HTTP/1.1 ${status}\r\nContent-Length: 0\r\n\r\n`),
@@ -336,14 +337,14 @@ describe('a request through the proxy', () => {
     },
   );
 
-  it('forwards a complete answer that stray bytes follow', async () => {
+  it('forwards a complete response even if stray bytes follow it', async () => {
     const service = createServer(({ socket }) => socket.write('HTTP/1.1 204 No Content\r\n\r\nok'));
     const upstream = await listen(service);
     const url = await listen(proxyServer(guardWith(), { upstream, resource: 'r' }));
     expect((await post(url, '1', 'x')).status).toBe(204);
   });
 
-  it('tells the service the address of the client, which the client cannot choose', async () => {
+  it("tells the service the client's address, and doesn't let the client forge it", async () => {
     const service = createServer(({ headers }, response) => {
       response.end(JSON.stringify([headers['x-forwarded-for'], headers['x-real-ip']]));
     });
@@ -358,7 +359,7 @@ describe('a request through the proxy', () => {
     }
   });
 
-  it('answers 502 if the service cannot be reached, and 501 to an upgrade', async () => {
+  it('gets a 502 if the service is unreachable, and a 501 if it asks for an upgrade', async () => {
     const gone = createServer();
     const upstream = await listen(gone);
     await new Promise((resolve) => gone.close(resolve));

@@ -17,13 +17,13 @@ describe('the routes of a proxy', () => {
   const place = (method: string, url: string): string | undefined =>
     table.find({ method, url, headers: {} } as IncomingMessage)?.resource;
 
-  it('match their methods in any letter case', () => {
+  it('match HTTP methods case-insensitively', () => {
     const routes = [{ methods: ['get'], resource: 'a' }];
     const request = { method: 'GET', url: '/', headers: {} } as IncomingMessage;
     expect(new RouteTable(routes, 'r').find(request)?.resource).toBe('a');
   });
 
-  it('guard a path with a slash at its end if their pattern needs that slash', () => {
+  it('guard a path with a trailing slash if their pattern requires that slash', () => {
     const below = new RouteTable([{ path: /^\/orders\//, resource: 'orders' }], 'other');
     const find = (method: string, url: string, headers = {}): string | undefined =>
       below.find({ method, url, headers } as IncomingMessage)?.resource;
@@ -34,7 +34,7 @@ describe('the routes of a proxy', () => {
     expect(() => find('COPY', '/a', { destination: '/orders/' })).toThrow(/Destination/);
   });
 
-  it('refuse a path that has another route without the slash at its end', () => {
+  it('reject a path that would match a different route without its trailing slash', () => {
     const routes = new RouteTable([
       { path: /^\/orders\/\d+\//, resource: 'items' },
       { path: /^\/orders\/\d+$/, resource: 'order' },
@@ -45,7 +45,7 @@ describe('the routes of a proxy', () => {
     expect(() => find('/orders/42/')).toThrow(AMBIGUOUS);
   });
 
-  it('name no resource by an empty part of the path', () => {
+  it('never derive a resource name from an empty path segment', () => {
     const request = (url: string) => ({ method: 'GET', url, headers: {} }) as IncomingMessage;
     const byName = (path: RegExp) =>
       new RouteTable([{ path, resource: (match) => `r/${match[1]}` }]);
@@ -53,7 +53,7 @@ describe('the routes of a proxy', () => {
     expect(byName(/^\/orders\/(.*)$/).find(request('/orders/'))).toBeUndefined();
   });
 
-  it('are refused if they never match', () => {
+  it('are rejected if they can never match', () => {
     const never = [
       { methods: [] },
       { methods: ['*'] },
@@ -72,7 +72,7 @@ describe('the routes of a proxy', () => {
     }
   });
 
-  it('decide by method and path, and unsafe requests without a route are guarded', () => {
+  it("match on method and path, and guard unsafe requests that don't match any route", () => {
     expect(place('POST', '/login')).toBeUndefined();
     expect(place('GET', '/export')).toBe('export');
     expect(place('HEAD', '/export')).toBe('export');
@@ -82,7 +82,7 @@ describe('the routes of a proxy', () => {
     expect(place('PURGE', '/login')).toBe('r');
   });
 
-  it('refuse other unsafe requests if they find resources by path, unless all others have one', () => {
+  it("reject unmatched unsafe requests when resources come from the path, unless there's a default resource", () => {
     const orders = { path: /^\/orders\/(\d+)$/, resource: (match: RegExpExecArray) => match[1]! };
     const find = (method: string, url: string, routes: HttpRoute[], resource?: string) =>
       new RouteTable(routes, resource).find({ method, url, headers: {} } as IncomingMessage)
@@ -97,7 +97,7 @@ describe('the routes of a proxy', () => {
     expect(find('PUT', alias, [{ path: /^\/login$/, resource: false }])).toBe('http');
   });
 
-  it('ignore the path if none of them could decide by it', () => {
+  it('allow an ambiguous path if no route for its method depends on the path', () => {
     const find = (method: string, url: string, routes: HttpRoute[]): string | undefined =>
       new RouteTable(routes, 'r').find({ method, url, headers: {} } as IncomingMessage)?.resource;
     const login: HttpRoute = { methods: ['POST'], path: /^\/login$/, resource: false };
@@ -109,7 +109,7 @@ describe('the routes of a proxy', () => {
     expect(() => find('PUT', unclear, [{ resource: ({ input }) => input }])).toThrow(AMBIGUOUS);
   });
 
-  it('find a scoped package of npm, whose slash is encoded', () => {
+  it('match a scoped npm package, whose slash is percent-encoded', () => {
     const resource = ([, name]: RegExpExecArray): string => name!;
     const find = (path: RegExp): string | undefined => {
       const request: unknown = { method: 'PUT', url: '/@scope%2fname', headers: {} };
@@ -131,11 +131,11 @@ describe('the routes of a proxy', () => {
     );
     const open = new RouteTable([{ path: /^\/tmp/, resource: false }], 'r');
     expect(() => find(open, '/tmp/a', '/b')).toThrow('to no resource');
-    // CouchDB names a document without its path.
+    // CouchDB's Destination header names a document without giving its full path.
     expect(() => copy('/db/a', 'b')).toThrow(AMBIGUOUS);
   });
 
-  it('exempt a path only if it also matches as it was sent', () => {
+  it("only exempt a path if it also matches before it's normalized", () => {
     const routes = new RouteTable([{ path: /^\/(login|@me|logout\/?)$/, resource: false }], 'r');
     const find = (url: string): string | undefined =>
       routes.find({ method: 'POST', url, headers: {} } as IncomingMessage)?.resource;
@@ -148,11 +148,11 @@ describe('the routes of a proxy', () => {
     for (const host of ['host', 'a-b.example:8080', '[::1]:80']) {
       expect(place('PUT', `http://${host}/orders/42`)).toBe('orders/42');
     }
-    // A handler may read it as the order `a/b`, which has another lock.
+    // A handler could treat this as the order `a/b`, which has a different lock.
     expect(() => place('PUT', '/orders/a%2fb')).toThrow(AMBIGUOUS);
     expect(place('PUT', '/elsewhere/a%2fb')).toBe('r');
     expect(place('PUT', '/elsewhere/a%20b')).toBe('r');
-    // Some services remove parameters, and Express ignores letter case and a slash at the end.
+    // Some services strip path parameters, and Express ignores case and trailing slashes.
     for (const [method, target] of [
       ['PUT', '/orders/42;x'],
       ['PUT', '/orders;x/42'],
@@ -171,9 +171,10 @@ describe('the routes of a proxy', () => {
       ['PUT', '///x/orders;y/42'],
       ['PUT', 'http://host//x/orders/42'],
       ['PUT', 'http:///x/orders/42'],
-      // Fastify 4 ends the path here.
+      // Fastify 4 treats the semicolon as the end of the path.
       ['PUT', '/orders/42;a/b'],
-      // OData reads it as `/orders/42`, and Python these digits as 42.
+      // OData treats the first path as `/orders/42`, and Python parses the digits in the second as
+      // 42.
       ['PUT', '/orders(42)'],
       ['PUT', '/orders/%D9%A4%D9%A2'],
       ['PUT', '/orders/42+'],

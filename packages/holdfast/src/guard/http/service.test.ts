@@ -29,7 +29,7 @@ const held = (token: number, lock = 'list') => ({ lock, token });
 const read = async (send: typeof fetch) => (await send('/list')).text();
 const write = (body: string) => (send: typeof fetch) => send('/list', { method: 'PUT', body });
 
-/** Stores one text. */
+/** Creates a handler that stores a single string. */
 function storage(beforeWrite?: () => unknown): Handler {
   let stored = '';
   return async (request) => {
@@ -82,7 +82,7 @@ describe.each<[string, typeof inHandler]>([
     const plain: typeof fetch = (path) => fetch(url + path);
     await using locks = await connect('memory:');
     await using service = await guardedService(url, { locks });
-    // As text, the grant does not learn of its end.
+    // A serialized grant doesn't notice when its lock is released.
     const old = await service.withLock('list', async (send, grant) => ({
       list: await read(send),
       grant: String(grant),
@@ -114,7 +114,7 @@ describe.each<[string, typeof inHandler]>([
     await older;
   });
 
-  it('fences a read with a bare number', async () => {
+  it('fences a read that presents just a token number', async () => {
     const url = await start(storage());
     const { headers } = await fetch(`${url}/list`, { headers: { 'holdfast-token': '2' } });
     expect(headers.get('holdfast-fenced')).toBe('2');
@@ -123,7 +123,7 @@ describe.each<[string, typeof inHandler]>([
     );
   });
 
-  it('reports each refusal once, and pins one backend ID for all resources', async () => {
+  it('reports each rejection once, and pins one backend ID for all resources', async () => {
     const refused: string[] = [];
     const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const hanging = storage(() => {
@@ -149,13 +149,13 @@ describe.each<[string, typeof inHandler]>([
       403,
       'backend-mismatch',
     ]);
-    // The first of the two is the abort of the hanging request.
+    // The `stale-token` rejection comes from aborting the hanging request.
     expect(await put('/list', held(3))).toEqual([503, 'stale-token', 'conflict']);
     finish.resolve();
     await older.catch(() => {});
   });
 
-  it('refuses a token whose mark it has forgotten', async () => {
+  it('rejects a token whose high-water mark has been pruned', async () => {
     const clock = new ManualClock();
     const service = await guardedService(await start(storage(), { clock, markRetention: '1d' }));
     await service.withFence(held(5), write('A'));
@@ -168,7 +168,7 @@ describe.each<[string, typeof inHandler]>([
   });
 });
 
-it('a read on any path of a proxy fences, and leaves a single-use token unused', async () => {
+it('a read on any path through a proxy fences older holders without using up a single-use token', async () => {
   const routes = [{ path: /^\/list$/, resource: 'list', rule: 'single-use' }] as const;
   const service = await guardedService(await behindProxy(storage(), { routes }));
   await service.withFence(held(2), (send) => send('/search?q=milk'));
@@ -195,14 +195,14 @@ describe("a holder's fetch", () => {
     ['without an acknowledgement', 200, {}, 'unsupported'],
     ['for another token', 200, { 'holdfast-fenced': '1' }, 'unsupported'],
     ['that redirects', 307, { 'holdfast-fenced': '2', location: '/' }, 'unsupported'],
-    ['of a gateway', 502, {}, 'unavailable'],
-  ])('throws on an answer %s', async (_name, status, headers, code) => {
+    ['from a gateway', 502, {}, 'unavailable'],
+  ])('throws on a response %s', async (_name, status, headers, code) => {
     const url = await serve((_request, response) => response.writeHead(status, headers).end());
     const sent = (await guardedService(url)).withFence(held(2), write('A'));
     await expect(sent).rejects.toMatchObject({ code, outcome: 'unknown' });
   });
 
-  it('sends nothing to another origin, for another lock, or after the end of its work or grant', async () => {
+  it('sends nothing to another origin, for another lock, or after its callback or grant has ended', async () => {
     const refused: string[] = [];
     await using locks = await connect('memory:');
     const service = await guardedService('http://127.0.0.1:1', {
@@ -228,17 +228,20 @@ describe("a holder's fetch", () => {
   it.each([
     ['rejected', read],
     ['unknown', write('A')],
-  ])('has the outcome %s after a refusal, by what the work did before', async (outcome, first) => {
-    const service = await guardedService(await inHandler(storage()));
-    const work = service.withFence(held(1), async (send) => {
-      await first(send);
-      await service.withFence(held(2), read);
-      await write('B')(send);
-    });
-    await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome });
-  });
+  ])(
+    'has the outcome %s after a rejection, depending on whether the callback had already written',
+    async (outcome, first) => {
+      const service = await guardedService(await inHandler(storage()));
+      const work = service.withFence(held(1), async (send) => {
+        await first(send);
+        await service.withFence(held(2), read);
+        await write('B')(send);
+      });
+      await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome });
+    },
+  );
 
-  it('has an unknown outcome when the work notices a loss after a write', async () => {
+  it('has an unknown outcome if the callback notices that it lost the lock after a write', async () => {
     await using locks = await connect('memory:');
     const service = await guardedService(await inHandler(storage()), { locks });
     const work = service.withLock('list', async (send, grant) => {
@@ -255,7 +258,7 @@ describe("a holder's fetch", () => {
     expect(await service.withFence(grant, () => 'ran', { lock: 'list' })).toBe('ran');
   });
 
-  it('ends with the signal of the call or of the request, and when the guard closes', async () => {
+  it("is aborted by the call's signal, the request's signal, or closing the guard", async () => {
     const service = await guardedService(await serve(() => {}));
     const signal = AbortSignal.timeout(20);
     const calls = [

@@ -1,4 +1,4 @@
-/** The HTTP guard with witnesses, against an adversary that sees every request. */
+/** Tests the HTTP guard with witnesses, against an adversary that sees every request. */
 import { execFile } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { createServer, type RequestListener } from 'node:http';
@@ -38,7 +38,7 @@ afterEach(async () => {
 
 const echo = async ({ body }: RequestHandle) => `${body}`;
 
-/** Returns the body that the work got, or the refusal. */
+/** Returns the body that the callback received, or the rejection. */
 function send(guard: HttpGuard, request: Request, resource = 'a'): Promise<string> {
   return guard
     .withFence(request.clone(), echo, { resource })
@@ -139,7 +139,7 @@ test("replaying a threshold certificate doesn't make the guard run the slow chec
   expect(checks).toHaveBeenCalledTimes(1);
 }, 30_000);
 
-test('no grant, number, certificate or signature by another key opens the guard', async () => {
+test('rejects a plain grant, a token, a certificate alone, or a signature from another key', async () => {
   const { guard, grant, sign, acquire } = await start();
   const { certificate } = grant.certification!;
   for (const text of ['', `${grant}`, `${grant.token}`, certificate]) {
@@ -191,7 +191,7 @@ test("an altered or redirected request is rejected, and doesn't use up its seque
   ).toBe('paid');
 });
 
-test('a replay is refused after a renewal, at another resource, and after the next holder', async () => {
+test('rejects a replayed request after a renewal, at another resource, and after the next holder', async () => {
   const { open, sign, clock, grant, acquire } = await start();
   const guard = await open({ lock: 'a' });
   const [request, withheld] = [await sign(), await sign()];
@@ -212,7 +212,7 @@ test('a replay is refused after a renewal, at another resource, and after the ne
     expect(await send(guard, late)).toBe('stale-token rejected');
 });
 
-test('a replay is refused after its mark was forgotten', async () => {
+test('rejects a replayed request after its high-water mark was pruned', async () => {
   const { open, sign, guardClock, acquire } = await start();
   const guard = await open({ markRetention: '1s' });
   const request = await sign();
@@ -224,7 +224,7 @@ test('a replay is refused after its mark was forgotten', async () => {
   expect(await send(guard, request)).toBe('token-too-old rejected');
 });
 
-test('parallel requests pass in any order, each once in two processes', async () => {
+test('concurrent requests are accepted in any order, but only once each across two processes', async () => {
   const { sign, marks, group } = await start();
   const requests = await Promise.all(Array.from({ length: 30 }, () => sign()));
   const all = requests.map(({ headers }) => Object.fromEntries(headers)).reverse();
@@ -259,7 +259,7 @@ test('parallel requests pass in any order, each once in two processes', async ()
   expect(passed.sort()).toEqual(Object.keys(all).sort());
 }, 60_000);
 
-test('the expiry counts before and during an upload', async () => {
+test("checks the certificate's expiry both before and during an upload", async () => {
   const { guard, sign, guardClock } = await start();
   const request = await sign();
   const stalled = send(guard, alter(request, { body: new ReadableStream(), duplex: 'half' }));
@@ -268,7 +268,7 @@ test('the expiry counts before and during an upload', async () => {
   expect([await stalled, await send(guard, request)]).toEqual([EXPIRED, EXPIRED]);
 });
 
-test('a request that waits for an earlier holder has used its number, and no longer expires', async () => {
+test("a request that's waiting for an earlier holder has used up its sequence number, and no longer expires", async () => {
   const { open, sign, guardClock, grant, acquire } = await start();
   const guard = await open({ drain: '1m' });
   const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
@@ -301,7 +301,7 @@ test('a revoked holder is rejected, and the rejection is reported', async () => 
   expect(reported).toEqual(['permission-denied']);
 });
 
-test('a guard without witnesses admits replays, but nothing once its marks were used with them', async () => {
+test('a guard without witnesses accepts replays, but rejects everything once its marks were used with witnesses', async () => {
   const { guard, open, sign, grant } = await start();
   const plain = await open({ witnesses: undefined, origin: undefined });
   const show = (text: unknown) =>
@@ -318,7 +318,7 @@ test('a guard without witnesses admits replays, but nothing once its marks were 
     await expect(show(text)).rejects.toThrow('certified by witnesses-all');
 });
 
-test('unsafe options are refused', async () => {
+test('unsafe options are rejected', async () => {
   const { open, group, grant } = await start();
   const witnesses = group.open('alice');
   await expect(open({ origin: undefined })).rejects.toThrow('origin');
@@ -405,7 +405,7 @@ test.each(Object.entries(FRAMEWORKS))(
   },
 );
 
-test('a body that a parser has consumed is refused with advice', async () => {
+test('rejects a body that a parser has already consumed, and explains the fix', async () => {
   const service = await serve(inExpress(express.json()));
   await expect(service.withLock(resource, (fetch) => fetch('/shop/b', JSON_PUT))).rejects.toThrow(
     'Turn off body parsing',

@@ -65,14 +65,14 @@ function matchesModel(rewrite = (header: string): string => header): fc.Property
   });
 }
 
-it('only admits a well-formed token that is at least as high as the mark', async () => {
+it('only accepts a well-formed token that is at least as high as the mark', async () => {
   await fc.assert(matchesModel(), { numRuns: 2_000 });
 });
 
 it.each<[string, (header: string) => string]>([
   ['accepts anything that looks like a number', (text) => String(Math.trunc(Number(text)) || text)],
   ['ignores spaces', (text) => text.trim()],
-])('control: notices a parser that %s', async (_name, rewrite) => {
+])('control: catches a lenient parser that %s', async (_name, rewrite) => {
   const search = fc.assert(matchesModel(rewrite), { numRuns: 2_000, endOnFailure: true });
   await expect(search).rejects.toThrow('Property failed');
 });

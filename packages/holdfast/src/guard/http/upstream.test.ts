@@ -55,12 +55,12 @@ const guard = (options: TurnstileOptions = {}): Turnstile =>
 const post = (url: string, token: string, body: string): Promise<Response> =>
   fetch(url, { method: 'POST', body, headers: { 'holdfast-token': token } });
 
-it('refuses the address of a service with a path, which it would not use', () => {
+it('rejects an upstream URL with a path, which the proxy would ignore', () => {
   const open = () => proxyServer(guard(), { upstream: 'http://127.0.0.1:80/app' });
   expect(open).toThrow('Use only http://127.0.0.1');
 });
 
-it('waits for the service after it has closed, although the client has disconnected', async () => {
+it('closing the guard waits for the service to respond, even if the client has disconnected', async () => {
   const order: string[] = [];
   let answerRequest: (() => void) | undefined;
   const service = createServer(async (request, response) => {
@@ -86,7 +86,7 @@ it('waits for the service after it has closed, although the client has disconnec
   expect(order[0]).toBe('answered');
 });
 
-it('does not connect to the service for clients that left while they waited', async () => {
+it("doesn't connect to the service for clients that disconnected while they were waiting", async () => {
   let finish = (): void => {};
   const service = createServer((request, response) => {
     finish = () => response.end('done');
@@ -118,7 +118,7 @@ it('does not connect to the service for clients that left while they waited', as
 });
 
 describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method) => {
-  /** Sends a request, and returns when the service works on it. */
+  /** Sends a request, and resolves once the service is processing it. */
   async function begin(options: TurnstileOptions, serviceTimeout: number) {
     const received: string[] = [];
     const service = createServer(async (request, response) => {
@@ -134,7 +134,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
         headers: { 'holdfast-token': token },
         ...(method === 'POST' && { body: 'x' }),
       });
-    // A first request, whose connection the proxy might reuse.
+    // Send one request first, so that the proxy has a connection that it could reuse.
     expect((await send('/first', '1')).status).toBe(200);
     const older = send('/older', '2');
     older.catch(() => {});
@@ -142,7 +142,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
     return { port: Number(new URL(upstream).port), received, send, older };
   }
 
-  it('newer tokens are kept out for as long as the service may still work on it', async () => {
+  it('newer tokens are kept out for as long as the service may still be processing the request', async () => {
     const sockets: Socket[] = [];
     const remember = (message: unknown): unknown =>
       sockets.push((message as { socket: Socket }).socket);
@@ -168,13 +168,14 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
     'its connection survives a short outage, but not a reboot',
     async () => {
       const { port } = await begin({}, 100_000);
-      // By default Node.js would begin keep-alive probes after 1 s, or not at all, and give up 10 s later.
+      // By default, Node.js would start keep-alive probes after 1 s (or never), and give up 10 s
+      // later.
       await expect.poll(() => keepAliveMs(port), SLOW).toBeGreaterThan(20_000);
     },
   );
 });
 
-it('passes the headers of an event stream on before its first event', async () => {
+it("forwards an event stream's headers before its first event arrives", async () => {
   const service = createServer((_request, response) => response.flushHeaders());
   const url = await listen(proxyServer(guard(), { upstream: await listen(service) }));
   const response = await fetch(url, { signal: AbortSignal.timeout(30_000) });
@@ -182,8 +183,8 @@ it('passes the headers of an event stream on before its first event', async () =
   await response.body?.cancel();
 });
 
-describe('an endless answer', () => {
-  /** Returns the proxy's address, and the open answers of the service. */
+describe('a response that never ends', () => {
+  /** Returns the proxy's address and the service's open responses. */
   async function endless(clock?: ManualClock): Promise<[string, Set<ServerResponse>]> {
     const open = new Set<ServerResponse>();
     const service = createServer((request, response) => {
@@ -203,15 +204,18 @@ describe('an endless answer', () => {
     return out;
   };
 
-  it.each(['GET', 'POST'])('ends when the client of a %s disconnects', async (method) => {
-    const [url, open] = await endless();
-    const out = await begin(url, method);
-    expect(open.size).toBe(1);
-    out.destroy();
-    await expect.poll(() => open.size, SLOW).toBe(0);
-  });
+  it.each(['GET', 'POST'])(
+    'is closed at the service when the client of a %s disconnects',
+    async (method) => {
+      const [url, open] = await endless();
+      const out = await begin(url, method);
+      expect(open.size).toBe(1);
+      out.destroy();
+      await expect.poll(() => open.size, SLOW).toBe(0);
+    },
+  );
 
-  it('does not keep newer tokens out while its client reads it', async () => {
+  it("doesn't keep newer tokens out while its client is reading it", async () => {
     const [url, open] = await endless();
     await begin(url, 'POST');
     await expect.poll(async () => (await post(`${url}/short`, '2', '')).status, SLOW).toBe(200);
@@ -225,16 +229,17 @@ describe('an endless answer', () => {
     const newer = post(`${url}/short`, '2', '');
     await expect.poll(() => clock.pending, SLOW).toBe(1);
     clock.advance(20);
-    // Two timers: the cut-off, and the end of the newer request's wait.
+    // One timer cuts off the response, and the other ends the newer request's wait.
     await expect.poll(() => clock.pending, SLOW).toBe(2);
     clock.advance(19);
     expect((await newer).status).toBe(200);
   });
 });
 
-it('a body is never the next request of a service that does not read it', async () => {
+it("a service that doesn't read a request's body can't mistake it for the next request", async () => {
   const seen: string[] = [];
-  // Like many small servers, it reads what follows the headers as the next request, unless the connection has to close.
+  // Like many small servers, this one treats whatever follows the headers as the next request,
+  // unless it's told to close the connection.
   const service = createSocketServer((socket) => {
     const lines = createInterface(socket);
     let head: string[] = [];
@@ -296,7 +301,7 @@ it('each request gets its own connection, which the service can authenticate or 
   expect(connections.size).toBe(6);
 });
 
-it('passes on the answer of a service that closes the connection before it has read the upload', async () => {
+it('forwards the response of a service that closes the connection before reading the whole upload', async () => {
   const service = createSocketServer((socket) => {
     socket.on('error', () => {});
     socket.once('data', () => {
@@ -320,7 +325,7 @@ it('passes on the answer of a service that closes the connection before it has r
     const [incoming] = await once(out, 'response');
     expect([incoming.statusCode, await text(incoming)]).toEqual([413, 'big']);
   }
-  // The upload has ended for the guard, too.
+  // A newer token gets through, so the guard also considers the upload finished.
   expect((await post(url, '2', 'x')).status).toBe(413);
 });
 
@@ -341,7 +346,7 @@ it("verifies the certificate against the service's hostname instead of `Host`", 
 });
 
 it(
-  'waits for a service with TLS that has received an upload whose client has disconnected',
+  'waits for a TLS service that has received an upload, even if the client has disconnected',
   async () => {
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', '0');
     const authority = new Authority();
@@ -378,7 +383,7 @@ it(
 
 const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') ?? false;
 
-it.skipIf(!hasIPv6)('finds a service by its IPv6 address', async () => {
+it.skipIf(!hasIPv6)('connects to a service at an IPv6 address', async () => {
   const service = createServer((_request, response) => response.end('done'));
   const upstream = await listen(service, '::1');
   const url = await listen(proxyServer(guard(), { upstream }));
@@ -395,10 +400,10 @@ describe.each([
     },
   ],
 ])('%s', (_, open) => {
-  // Read as UTF-8 and written as Latin-1, these letters are a line break.
+  // If these characters were decoded as UTF-8 and written as Latin-1, they'd become a line break.
   const header = Buffer.from('content-disposition: a\u010d\u010ab\r\n').toString('latin1');
 
-  it('forwards the bytes of headers unchanged, in both directions', async () => {
+  it('forwards header bytes unchanged in both directions', async () => {
     let request = '';
     let finish = (): void => {};
     const service = createSocketServer((socket) => {
@@ -416,7 +421,7 @@ describe.each([
     client.write(`${head}content-length: 1\r\n${header}\r\nz`, 'latin1');
     await expect.poll(() => request).toContain(header);
     expect(request).toMatch(/^connection: close\r$/im);
-    // The headers of the answer leave before its body.
+    // Pause so that the response's headers are sent before its body.
     await pause(50);
     finish();
     expect(await text(client)).toContain(header);

@@ -39,7 +39,7 @@ function raise(tokens: readonly number[], trace: readonly string[]): string[] {
       ...[process.execPath, '--input-type=module', '--eval', PROGRAM],
       ...[bundled('packages/holdfast/src/guard/marks/mark-store.ts'), root, ...tokens.map(String)],
     ],
-    // strace counts the calls of each thread, so only one is used.
+    // strace counts system calls per thread, so we limit the thread pool to one thread.
     { encoding: 'utf8', timeout: 30_000, env: { ...process.env, UV_THREADPOOL_SIZE: '1' } },
   );
   return ran.stdout.trim().split('\n');
@@ -74,9 +74,9 @@ describe.skipIf(locate('strace') === undefined)('marks on a disk that fails once
     expect(await mark()).toBe(2);
   });
 
-  it('makes the last line of another process durable before using it, because its sync may have failed', async () => {
+  it("syncs another process's last line before relying on it, because that process's sync may have failed", async () => {
     expect(raise([1, 2], fail('fdatasync', 'EIO', 1))[1]).toMatch(/^unknown/);
-    // The file already contains the mark 2, although its sync has failed.
+    // The file already contains the high-water mark 2, even though its sync failed.
     expect(raise([2], ['-s', '200', '-e', 'trace=pwrite64,fdatasync'])).toEqual(['done']);
     const calls = readFileSync(join(root, 'trace'), 'utf8').split('\n');
     expect(calls[0]).toMatch(/pwrite64.*mark\/r.*token\\":2,/);

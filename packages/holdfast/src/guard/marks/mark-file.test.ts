@@ -1,3 +1,5 @@
+/** Tests the append-only file that stores a guard's high-water marks. */
+
 import {
   appendFileSync,
   existsSync,
@@ -18,9 +20,9 @@ import { systemClock } from '../../base/node/system.ts';
 import { MarkFile } from './mark-file.ts';
 import { MarkTable } from './mark-table.ts';
 
-test('a new file that cannot replace the old one is closed and removed', async () => {
+test("a rewritten file is closed and removed if it can't replace the old one", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
-  // No file can replace a directory.
+  // A file can't replace a directory, so the rename fails.
   mkdirSync(join(root, 'marks'));
   const file = new MarkFile(root);
   await expect(file.commit([['mark', 1]])).rejects.toMatchObject({ syscall: 'rename' });
@@ -29,7 +31,7 @@ test('a new file that cannot replace the old one is closed and removed', async (
   rmSync(root, { recursive: true });
 });
 
-test('is current while it is missing, and again after an incomplete line', async () => {
+test("a mark file is up to date while it's missing, and again after a refresh skips an incomplete line", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const file = new MarkFile(root);
   expect(file.isCurrent).toBe(true);
@@ -42,7 +44,7 @@ test('is current while it is missing, and again after an incomplete line', async
   rmSync(root, { recursive: true });
 });
 
-test('outdated lines do not count as its size, and are removed when they are more than half', async () => {
+test("outdated lines don't count toward the file's size, and are removed once they're more than half of it", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader] = [new MarkFile(root), new MarkFile(root)];
   const text = 'x'.repeat(10_000);
@@ -71,7 +73,7 @@ test('reads the file before taking the lock, and only new lines afterward', asyn
   for (let i = 0; i < 5; i++) {
     await file.commit([['a', `${large}${i}`]]);
     await reader.readAhead();
-    // In some rounds, this replaces the file.
+    // In some rounds, this commit rewrites the file.
     await file.commit([['b', `${large}${i}`]]);
     await reader.refresh();
     expect(reader.entries()).toEqual(file.entries());
@@ -108,26 +110,29 @@ test.each([
   ['deleted', 'commit'],
   ['truncated', 'refresh'],
   ['truncated', 'commit'],
-])('a file that is %s before a %s stays corrupt, even if it is restored', async (damage, step) => {
-  const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
-  const [file, path] = [new MarkFile(root), join(root, 'marks')];
-  await file.commit([['mark', 1]]);
-  const older = readFileSync(path);
-  await file.commit([['mark', 2]]);
-  if (damage === 'deleted') rmSync(path);
-  else truncateSync(path, statSync(path).size - 1);
-  const corrupt = { code: 'corrupt', message: expect.stringContaining(damage) };
-  const next = step === 'commit' ? file.commit([['mark', 3]]) : file.refresh();
-  await expect(next).rejects.toMatchObject(corrupt);
-  expect(file.isCurrent).toBe(false);
-  // This file is valid, but has lost the mark 2.
-  writeFileSync(path, older);
-  await expect(file.refresh()).rejects.toMatchObject(corrupt);
-  expect(openFiles().filter((open) => open.startsWith(root))).toEqual([]);
-  rmSync(root, { recursive: true });
-});
+])(
+  "a file that is %s before a %s is still reported as corrupt, even if it's restored",
+  async (damage, step) => {
+    const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
+    const [file, path] = [new MarkFile(root), join(root, 'marks')];
+    await file.commit([['mark', 1]]);
+    const older = readFileSync(path);
+    await file.commit([['mark', 2]]);
+    if (damage === 'deleted') rmSync(path);
+    else truncateSync(path, statSync(path).size - 1);
+    const corrupt = { code: 'corrupt', message: expect.stringContaining(damage) };
+    const next = step === 'commit' ? file.commit([['mark', 3]]) : file.refresh();
+    await expect(next).rejects.toMatchObject(corrupt);
+    expect(file.isCurrent).toBe(false);
+    // This file is valid, but it's missing the high-water mark 2.
+    writeFileSync(path, older);
+    await expect(file.refresh()).rejects.toMatchObject(corrupt);
+    expect(openFiles().filter((open) => open.startsWith(root))).toEqual([]);
+    rmSync(root, { recursive: true });
+  },
+);
 
-test('a rewrite in several chunks keeps each value once', async () => {
+test('a rewrite that takes several chunks keeps each value exactly once', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader, path] = [new MarkFile(root), new MarkFile(root), join(root, 'marks')];
   const large = 'x'.repeat(140_000);
@@ -159,7 +164,7 @@ function openFiles(): string[] {
     try {
       return readlinkSync(join(folder, fd));
     } catch {
-      return []; // It was closed in the meantime.
+      return []; // The descriptor was closed after we listed it.
     }
   });
 }

@@ -1,3 +1,5 @@
+/** Tests storing high-water marks in memory and on disk. */
+
 import {
   appendFileSync,
   existsSync,
@@ -36,23 +38,26 @@ const grant = (token: number, resource = 'r'): VerifiedGrant => ({
   holder: 'h',
 });
 
-describe('stored marks', () => {
-  it.skipIf(!existsSync('/dev/shm'))('cause one warning where a restart deletes them', async () => {
-    // Other tests of this process may have caused the warning.
-    const { href } = new URL('./mark-table.ts?copy', import.meta.url);
-    const copy = (await import(href)) as typeof import('./mark-table.ts');
-    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
-    const path = mkdtempSync('/dev/shm/holdfast-marks-');
-    roots.push(path);
-    for (let i = 0; i < 2; i++) await copy.MarkTable.openStandalone(path).close();
-    const text = expect.stringContaining(
-      `${path} are on tmpfs, which is wiped when the machine restarts`,
-    );
-    expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
-    warn.mockRestore();
-  });
+describe('stored high-water marks', () => {
+  it.skipIf(!existsSync('/dev/shm'))(
+    "trigger one warning if they're on a file system that's wiped at restart",
+    async () => {
+      // The warning is only emitted once per process, so load a fresh copy of the module.
+      const { href } = new URL('./mark-table.ts?copy', import.meta.url);
+      const copy = (await import(href)) as typeof import('./mark-table.ts');
+      const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
+      const path = mkdtempSync('/dev/shm/holdfast-marks-');
+      roots.push(path);
+      for (let i = 0; i < 2; i++) await copy.MarkTable.openStandalone(path).close();
+      const text = expect.stringContaining(
+        `${path} are on tmpfs, which is wiped when the machine restarts`,
+      );
+      expect(warn.mock.calls).toEqual([[text, 'HoldfastWarning']]);
+      warn.mockRestore();
+    },
+  );
 
-  it('refuse new names that a client may have invented when they are full', async () => {
+  it('reject new resource names from serialized grants when the store is full', async () => {
     const table = MarkTable.openStandalone(fresh());
     const marks = new FileMarks(table);
     const raise = (given: VerifiedGrant) => marks.raise(given, 'reusable', 1);
@@ -89,7 +94,7 @@ describe('stored marks', () => {
     await marks.close();
   });
 
-  it('are raised in batches by concurrent calls, and a call that fails leaves the others alone', async () => {
+  it("are advanced in batches by concurrent calls, and one failed call doesn't affect the others", async () => {
     const root = fresh();
     const table = MarkTable.open(root);
     const marks = new FileMarks(table);
@@ -111,13 +116,13 @@ describe('stored marks', () => {
     await again.close();
   });
 
-  it('of a lock that protects many resources apply to all of them', async () => {
+  it('apply to every resource that shares the same lock', async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const raise = async (token: number, resource: string, rule: TokenRule = 'reusable') =>
         (await store.raise({ ...grant(token, resource), lockMark: 'all' }, rule, 1)).accepted;
       expect(await raise(9, 'a')).toBe(true);
       expect(await raise(5, 'b')).toBe(false);
-      // The rule applies to each resource, not to the whole lock.
+      // The single-use rule applies to each resource separately, not to the lock as a whole.
       expect([await raise(9, 'b', 'single-use'), await raise(9, 'c', 'single-use')]).toEqual([
         true,
         true,
@@ -127,7 +132,7 @@ describe('stored marks', () => {
     }
   });
 
-  it('pin one backend ID, even for new names', async () => {
+  it("pin one backend ID, even for resources that they haven't seen", async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const onReject = vi.fn();
       const raise = (backendId: string, name: string) =>
@@ -140,7 +145,7 @@ describe('stored marks', () => {
     }
   });
 
-  it('are folded into a floor, unless they are in use or ahead of the clock', async () => {
+  it("are pruned and replaced by one lower bound, unless they're in use or ahead of the clock", async () => {
     const root = fresh();
     const marks = FileMarks.open(root, { markRetention: '4d' });
     const raise = (token: number, name: string, day: number) =>
@@ -154,13 +159,13 @@ describe('stored marks', () => {
     expect(await raise(3, 'busy', 7)).toMatchObject({ accepted: true });
     expect(await raise(10, 'idle', 7)).toMatchObject({ accepted: true });
     await marks.close();
-    // A guard without the option obeys the floor, too.
+    // A guard without `markRetention` also enforces the lower bound.
     const again = FileMarks.open(root);
     expect(await again.mark('lower')).toEqual({ token: 9, isFloor: true });
     await again.close();
   });
 
-  it('are folded into a floor although they are ahead of the clock, if witnesses have certified them', async () => {
+  it("are pruned even if they're ahead of the clock, as long as witnesses have certified them", async () => {
     const marks = FileMarks.open(fresh(), { markRetention: '4d' });
     const raise = (token: number, name: string, day: number) =>
       marks.raise(
@@ -174,7 +179,7 @@ describe('stored marks', () => {
     await marks.close();
   });
 
-  it('are damaged when their file is empty', async () => {
+  it('are reported as corrupt if their file is empty', async () => {
     const root = fresh();
     const marks = FileMarks.open(root);
     await marks.raise(grant(9), 'reusable', 1);
@@ -185,7 +190,7 @@ describe('stored marks', () => {
     await again.close();
   });
 
-  it('follow the pure rule, in memory and on disk alike', async () => {
+  it('follow the fencing rule, both in memory and on disk', async () => {
     const attempts = fc.array(
       fc.record({
         token: fc.integer({ min: 1, max: 6 }),
@@ -215,7 +220,7 @@ describe('stored marks', () => {
     );
   });
 
-  it('are kept when they are closed and opened again', async () => {
+  it('survive being closed and reopened', async () => {
     const root = fresh();
     const first = FileMarks.open(root);
     await first.raise(grant(34), 'reusable', 7);
@@ -226,7 +231,7 @@ describe('stored marks', () => {
     await second.close();
   });
 
-  it('are shared by all stores of a directory, and closing one twice does not close the others', async () => {
+  it("are shared by all stores on a directory, and closing one store twice doesn't close the others", async () => {
     const root = join(fresh(), 'my dir');
     const [one, two] = [FileMarks.open(root), FileMarks.open(pathToFileURL(root).href)];
     await one.raise(grant(34), 'reusable', 7);
@@ -277,7 +282,7 @@ async function markIn(root: string): Promise<number> {
   }
 }
 
-/** Creates a file with a mark that was raised to 33 and then to 34. */
+/** Creates a file with a high-water mark that was advanced to 33 and then to 34. */
 async function raised(): Promise<{ root: string; file: string; text: string }> {
   const root = fresh();
   const marks = FileMarks.open(root);
@@ -287,8 +292,8 @@ async function raised(): Promise<{ root: string; file: string; text: string }> {
   return { root, file, text: readFileSync(file, 'utf8') };
 }
 
-describe('a file of marks', () => {
-  it('loses only the last line when a crash has cut it off at any byte', async () => {
+describe('a mark file', () => {
+  it('only loses its last line when a crash truncates it at any byte', async () => {
     const { root, file, text } = await raised();
     const last = text.lastIndexOf('\n', text.length - 2) + 1;
     for (let at = last; at < text.length; at++) {
@@ -318,7 +323,7 @@ describe('a file of marks', () => {
     }
   });
 
-  it('is refused when a newer version wrote it', async () => {
+  it('is rejected when a newer version wrote it', async () => {
     const { root, file, text } = await raised();
     writeFileSync(file, text.replace('format 1', 'format 2'));
     await expect(markIn(root)).rejects.toMatchObject({ code: 'unsupported' });
@@ -331,7 +336,8 @@ describe('a file of marks', () => {
     const { root, file } = await raised();
     for (const use of ['mark', 'raise']) {
       const marks = FileMarks.open(root);
-      // After a raise the guard holds the lock of the file for some time, and does not read it again.
+      // After it advances a mark, the guard keeps the file's lock for a while and doesn't reread
+      // the file.
       if (use === 'mark') await marks.mark('r');
       else await marks.raise(grant(35), 'reusable', 8);
       const intact = readFileSync(file);
@@ -346,7 +352,7 @@ describe('a file of marks', () => {
     }
   });
 
-  it('is reported as damaged when another process has created it again after a deletion', async () => {
+  it("is reported as corrupt if it's deleted and another process recreates it", async () => {
     const { root, file } = await raised();
     const [one, two] = [FileMarks.open(root), FileMarks.open(root)];
     await one.mark('r');

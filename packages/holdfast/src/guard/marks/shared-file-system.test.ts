@@ -1,3 +1,5 @@
+/** Tests that guards reject file systems that several machines can write to. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,7 +9,7 @@ import { FileMarks } from './mark-store.ts';
 
 vi.mock('../../base/node/file-system.ts', () => ({ sharedFileSystem: () => ({ shared: 'Ceph' }) }));
 
-test('a directory that other machines may write to is refused', async () => {
+test('a directory that other machines may write to is rejected', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
   await expect(guardFiles(directory, { lock: 'x' })).rejects.toMatchObject({
     code: 'unsupported',
@@ -16,7 +18,7 @@ test('a directory that other machines may write to is refused', async () => {
   rmSync(directory, { recursive: true });
 });
 
-test('marks that are kept apart from their resource are refused there, too', () => {
+test('a standalone mark store is also rejected on a shared file system', () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-ceph-'));
   expect(() => FileMarks.open(directory)).toThrow(
     expect.objectContaining({

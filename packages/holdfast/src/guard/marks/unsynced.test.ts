@@ -1,3 +1,5 @@
+/** Tests that high-water marks aren't used or lost before they're synced to disk. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -14,7 +16,7 @@ vi.mock('node:fs', async (original) => {
   return { ...fs, fdatasync };
 });
 
-test('a mark that another process has written is not used before it is durable', async () => {
+test("a high-water mark that another process wrote isn't used until it's durable", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-unsynced-'));
   const grant = { resource: 'r', token: 9, holder: 'h' };
   const dead = FileMarks.open(root);
@@ -39,7 +41,7 @@ test('a mark that another process has written is not used before it is durable',
   rmSync(root, { recursive: true });
 });
 
-test('a transaction that continues after its sync has failed neither hides nor erases earlier marks', async () => {
+test('a transaction that continues after a failed sync neither hides nor erases earlier marks', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-unsynced-'));
   onTestFinished(() => rmSync(root, { recursive: true }));
   const table = MarkTable.open(root);

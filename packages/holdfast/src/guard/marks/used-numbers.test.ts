@@ -1,7 +1,9 @@
+/** Tests the sliding window that detects replayed sequence numbers. */
+
 import { expect, test } from 'vitest';
 import { addNumber, type UsedNumbers } from './used-numbers.ts';
 
-test('the window admits what a set of all numbers admits, unless it is 1,024 behind, and stays small', () => {
+test('the replay window stays small, and only rejects numbers that were seen or are 1,024 behind', () => {
   const grant = { resource: 'a', token: 1, holder: undefined };
   const scattered = Array.from({ length: 2_000 }, (_, i) => 1 + i + ((i * i * 31) % 1_201));
   const far = 10 ** 14;

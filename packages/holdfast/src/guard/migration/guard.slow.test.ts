@@ -1,3 +1,5 @@
+/** Tests the proxy that fences off older database migrators. */
+
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
@@ -20,7 +22,7 @@ import { environmentThroughProxy } from './environment.ts';
 import { takeOver } from './mark.ts';
 import { MigrationProxy } from './proxy.ts';
 
-test('all variables that name the database lead to the proxy, and no others', () => {
+test('only the environment variables that point to the database are redirected to the proxy', () => {
   const env = {
     DATABASE_URL: 'postgres://a:secret@db/shop?sslmode=require&options=-c%20x%3D1',
     DIRECT_URL: 'postgresql://a:secret@db:5432/shop',
@@ -108,7 +110,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       (await server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))
         .stdout;
 
-    test('a takeover ends a running statement, and refuses new connections', async () => {
+    test('a takeover terminates a running statement, and rejects new connections from the old migrator', async () => {
       const { url } = await nextMigrator();
       const running = (await open(url)).query('select pg_sleep(60)').catch((error) => error.code);
       await expect.poll(sleepers, { timeout: 10_000 }).toBe('1');
@@ -128,7 +130,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       expect((await Promise.all(answers)).filter(Boolean)).toEqual([]);
     });
 
-    test('an older token, an equal one, and another backend cannot take over', async () => {
+    test("a migrator with an older token, an equal token, or another backend can't take over", async () => {
       await nextMigrator();
       const mark = token;
       await expect(nextMigrator({ token: mark - 1 })).rejects.toMatchObject({
@@ -140,7 +142,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       });
     });
 
-    test('a role that cannot end the old backends does not begin, and the next migrator ends them', async () => {
+    test("a migrator doesn't start if its role can't terminate the old connections, but the next one can", async () => {
       const old = await open((await nextMigrator()).url);
       const asOther = { ...database, url: database.url.replace('migrator', 'other') };
       await expect(nextMigrator({}, asOther)).rejects.toMatchObject({ code: 'permission-denied' });
@@ -148,7 +150,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       await expect(old.query('select')).rejects.toThrow();
     });
 
-    test('settings, large answers and cancellations pass through', async () => {
+    test('the proxy forwards settings, large results, and cancellations', async () => {
       const sql = postgres((await nextMigrator()).url, {
         max: 1,
         connection: { search_path: 'mine' },
@@ -162,7 +164,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       await expect(running).rejects.toMatchObject({ code: '57014' });
     });
 
-    test('a run is finished only when the statements of its tool have ended', async () => {
+    test("a migration only finishes once the tool's statements have stopped", async () => {
       const { url, proxy } = await nextMigrator();
       (await open(url)).query('select pg_sleep(2)').catch(() => {});
       await expect.poll(sleepers, { timeout: 10_000 }).toBe('1');
@@ -170,7 +172,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       expect(await sleepers()).toBe('0');
     });
 
-    test('strangers, garbage and other databases are refused', async () => {
+    test('the proxy rejects wrong passwords, malformed messages, and other databases', async () => {
       const { url, port, proxy } = await nextMigrator();
       await expect(open(url.replace(proxy.password, 'guess'))).rejects.toThrow('Wrong password');
       await expect(open(url.replace('shop', 'postgres'))).rejects.toThrow(
@@ -183,7 +185,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
     });
 
     test.each(['transaction', 'session'] as const)(
-      'only a declared session pooler is accepted: %s',
+      "a pooler is only accepted if it's declared and in session mode: %s",
       async (poolMode) => {
         const { url, stop } = await startPgBouncer(server, { poolMode });
         onTestFinished(stop);
@@ -202,7 +204,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       [['sh', '-c', 'exit 3'], 3, ''],
       [['true'], 64, "it wasn't fenced"],
       [['psql', 'postgres://db/shop'], 64, 'would bypass the fencing proxy'],
-    ])('holdfast migrate -- %j ends with %i', async (program, code, text) => {
+    ])('holdfast migrate -- %j exits with %i', async (program, code, text) => {
       const env = { ...process.env, DATABASE_URL: server.url, HOLDFAST_URL: undefined };
       const ended = await new Promise((resolve) => {
         execFile(

@@ -6,7 +6,7 @@ import { awsSigner, ObjectStore } from './client.ts';
 
 const ABSENT = { ifNoneMatch: '*' } as const;
 
-describe('the client of an object store', () => {
+describe('the object store client', () => {
   const answering = (status: number, body: string | ReadableStream = ''): ObjectStore =>
     new ObjectStore({ url: 'http://s3/bucket', fetch: async () => new Response(body, { status }) });
   const put = (status: number) => answering(status).put('f', Uint8Array.of(1), ABSENT);
@@ -18,11 +18,11 @@ describe('the client of an object store', () => {
     [404, 'unknown'],
     [499, 'rejected'],
     [500, 'unknown'],
-  ])('reports a write that is answered with %i as %s', async (status, outcome) => {
+  ])('reports a write that gets status %i as %s', async (status, outcome) => {
     await expect(put(status)).rejects.toMatchObject({ code: 'unavailable', outcome });
   });
 
-  it('tells a failed condition from a request to repeat the write', async () => {
+  it('distinguishes a failed precondition from a response that asks for a retry', async () => {
     const outcomes = await Promise.all([200, 412, 408, 409, 429].map(put));
     expect(outcomes).toEqual(['done', 'rejected', 'again', 'again', 'again']);
   });
@@ -34,7 +34,7 @@ describe('the client of an object store', () => {
     }
   });
 
-  it('does not return a content that was cut off', async () => {
+  it("doesn't return truncated content", async () => {
     const body = new ReadableStream({
       start: (controller) => controller.enqueue(Uint8Array.of(1)),
       pull: (controller) => controller.error(new Error('reset')),
@@ -43,7 +43,7 @@ describe('the client of an object store', () => {
     await expect(answering(200, body).get('f')).rejects.toMatchObject(cutOff);
   });
 
-  it('gives a large answer more time than its request had', async () => {
+  it('extends the timeout for a large response', async () => {
     const content = new Uint8Array(6_000_000);
     const fetch = async (): Promise<Response> => {
       const body = new ReadableStream({
@@ -59,7 +59,7 @@ describe('the client of an object store', () => {
     expect((await store.get('f'))?.body.length).toBe(content.length);
   });
 
-  it('does not take a content that looks like an error for a missing object', async () => {
+  it("doesn't mistake content that looks like an error for a missing object", async () => {
     const body = '<Error><Code>NoSuchKey</Code></Error>';
     expect((await answering(200, body).get('f'))?.body.toString()).toBe(body);
     expect(await answering(404, body).get('f')).toBeUndefined();
@@ -75,7 +75,7 @@ describe('AWS Signature Version 4', () => {
   };
   const sign = awsSigner(credentials);
 
-  it('signs the example of its documentation (GET Object) as printed there', async () => {
+  it('matches the GET Object example in the AWS documentation', async () => {
     const headers = { range: 'bytes=0-9' };
     const request = new Request('https://examplebucket.s3.amazonaws.com/test.txt', { headers });
     expect((await sign(request)).headers.get('authorization')).toContain(
@@ -111,7 +111,7 @@ describe('AWS Signature Version 4', () => {
     });
   });
 
-  it.each(['accessKeyId', 'secretAccessKey', 'region'])('needs %s', (name) => {
+  it.each(['accessKeyId', 'secretAccessKey', 'region'])('requires %s', (name) => {
     expect(() => awsSigner({ ...credentials, [name]: '' })).toThrow('Signing requests requires');
   });
 });

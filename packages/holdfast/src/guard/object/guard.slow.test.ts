@@ -1,3 +1,5 @@
+/** Tests the object store guard, including stores and gateways that misbehave. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { markOf } from '#support/marks.ts';
@@ -73,7 +75,7 @@ describe('the object store guard', () => {
       guard.withFence(held(34), (objects) => objects.write('f', 'x', once)),
     ).rejects.toMatchObject({ code: 'stale-token' });
     expect(await text(guard, 'f')).toBe('two');
-    // A read also fences a name without content.
+    // A read also fences an object that doesn't exist yet.
     await guard.withFence(held(7), (objects) => objects.read('new'));
     expect(await guard.peek('new')).toBeUndefined();
     await guard.withFence(held(7), (objects) => objects.write('new', 'x'));
@@ -85,7 +87,7 @@ describe('the object store guard', () => {
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('admits a reader of a read-write lock, which keeps older writers out', async () => {
+  it('accepts a reader of a read-write lock, and then rejects older writers', async () => {
     const kind = 'read-write-lock';
     const guard = await guardObjects({ url: server.url }, { lock: 'r', kind });
     await guard.withFence({ lock: 'r', kind, mode: 'read', token: 8 }, (objects) =>
@@ -95,7 +97,7 @@ describe('the object store guard', () => {
     await guard.withFence({ lock: 'r', kind, mode: 'read', token: 7 }, (objects) =>
       objects.read('f'),
     );
-    // Otherwise many readers would compete for the pointer.
+    // A read must not rewrite the pointer, or many readers would compete for it.
     expect(server.objects.get('f')).toBe(pointer);
     const late = guard.withFence({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
       objects.write('f', 'late'),
@@ -103,7 +105,7 @@ describe('the object store guard', () => {
     await expect(late).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('refuses names that lead out of the bucket or to its own objects, and those that stores take for others', async () => {
+  it('rejects names that escape the bucket, are reserved, or could be normalized to another name', async () => {
     const guard = await open();
     const before = [...server.objects.keys()];
     for (const name of [
@@ -133,7 +135,7 @@ describe('the object store guard', () => {
     expect([...server.objects.keys()]).toEqual(before);
   });
 
-  it('detects a change even if a former content returns (ABA), because the ETags of pointers never repeat', async () => {
+  it('detects a change even if the old content comes back (ABA), because pointer ETags never repeat', async () => {
     const guard = await open();
     for (const content of ['A', 'B', 'A'])
       await guard.withFence(held(5), (objects) => objects.write('f', content));
@@ -141,7 +143,7 @@ describe('the object store guard', () => {
     expect(new Set(tags).size).toBe(3);
   });
 
-  it('reports a content that was deleted without the guard', async () => {
+  it('reports content that was deleted without going through the guard', async () => {
     const guard = await open();
     await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
@@ -149,7 +151,7 @@ describe('the object store guard', () => {
     await expect(guard.peek('f')).rejects.toMatchObject({ code: 'corrupt' });
   });
 
-  it('deletes contents that have been replaced', async () => {
+  it('deletes content that has been replaced', async () => {
     const guard = await open();
     for (let i = 1; i < 5; i++)
       await guard.withFence(held(i), (objects) => objects.write('f', String(i)));
@@ -161,7 +163,7 @@ describe('the object store guard', () => {
     expect([...server.objects.keys()]).toHaveLength(3);
   });
 
-  it('has the content of the highest token after a race, and never an older content after a newer one', async () => {
+  it("ends up with the highest token's content after a race, and never goes back to older content", async () => {
     const guard = await open();
     const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
     await Promise.allSettled(
@@ -176,7 +178,7 @@ describe('the object store guard', () => {
     for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
   });
 
-  /** A gateway that changes the ETag of the answers that it compresses. */
+  /** Opens a guard behind a gateway that changes the ETag of any response that it compresses. */
   const behindGateway = (
     etag: string,
     compresses: (request: Request) => boolean,
@@ -192,7 +194,7 @@ describe('the object store guard', () => {
   it.each([
     ['GET', 503],
     ['PUT', 429],
-  ])('repeats a %s that a busy store answers with %i', async (method, status) => {
+  ])('retries a %s when a busy store responds with %i', async (method, status) => {
     let refusals = 0;
     const send = async (request: Request): Promise<Response> => {
       const isRejected = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
@@ -203,7 +205,7 @@ describe('the object store guard', () => {
     expect(await text(guard, 'f')).toBe('one');
   });
 
-  it('does not take a busy answer for the refusal of a wrong tag when it tests the store', async () => {
+  it("doesn't mistake a 429 for a rejected ETag when it probes the store", async () => {
     const send = async (request: Request): Promise<Response> =>
       request.headers.get('if-match') === '"0"'
         ? new Response('', { status: 429 })
@@ -233,7 +235,7 @@ describe('the object store guard', () => {
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
   });
 
-  it('has more time for a larger content', async () => {
+  it('extends the timeout for a large upload', async () => {
     const slow = async (request: Request): Promise<Response> => {
       const { byteLength } = await request.clone().arrayBuffer();
       if (byteLength > 500_000) await pause(5_100, undefined, { signal: request.signal });
@@ -244,7 +246,7 @@ describe('the object store guard', () => {
     await guard.withFence(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
   });
 
-  it('writes once when answers are lost or the store asks to repeat', async () => {
+  it('writes only once when responses are lost or the store asks for a retry', async () => {
     const guard = await open();
     server.faults.loseAnswers = 3;
     server.faults.conflicts = 2;
@@ -254,7 +256,7 @@ describe('the object store guard', () => {
     expect(moves.length).toBe(1);
   });
 
-  describe('behind a gateway that answers 404 for a moment', () => {
+  describe('behind a gateway that briefly returns 404', () => {
     /** Each pattern, in order, fails the next request that has the given method and a matching URL. */
     const failures: RegExp[] = [];
     const openBehindGateway = (method: string): Promise<ObjectGuard> => {
@@ -292,10 +294,10 @@ describe('the object store guard', () => {
     ['503', 'responded to PUT with 503', 13],
     ['silence', "didn't respond", 2],
   ])(
-    'gives up after a minute, with the reason, when the store answers writes with %s',
+    'gives up after a minute and says why when the store responds to writes with %s',
     async (answer, reason, attempts) => {
       const clock = new ManualClock();
-      // Every pause ends at once.
+      // This clock skips every backoff.
       const wakeAt = (atMs: number, wake: () => void): (() => void) => {
         const cancel = clock.wakeAt(atMs, wake);
         setImmediate(() => clock.advanceTo(atMs));
@@ -316,7 +318,7 @@ describe('the object store guard', () => {
         throw new Error('no answer');
       };
       const store = { url: server.url, fetch: send };
-      // Without jitter, the pauses have their full length.
+      // Without jitter, each backoff has its full length.
       const random = { ...systemRandom, next: () => 0 };
       const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
       for (const [work, outcome] of [
@@ -375,8 +377,8 @@ describe('the object store guard', () => {
     },
   );
 
-  describe('behind a proxy that repeats a write after it was applied', () => {
-    /** What other writers do between the two requests. */
+  describe('behind a proxy that retries a write that was already applied', () => {
+    /** Runs between the original request and its retry, to simulate other writers. */
     let meanwhile: (() => Promise<void>) | undefined;
     const openBehindProxy = async (): Promise<ObjectGuard> => {
       const send = async (request: Request): Promise<Response> => {
@@ -401,7 +403,7 @@ describe('the object store guard', () => {
         await guard.withFence(held(5), (objects) => objects.write('f', 'older'));
         expect(await text(guard, 'f')).toBe(`newer ${i}`);
       }
-      // The lock, the pointer and the newest content.
+      // Only the lock, the pointer, and the newest content are left.
       expect([...server.objects.keys()]).toHaveLength(3);
     });
 
@@ -419,7 +421,7 @@ describe('the object store guard', () => {
     });
   });
 
-  it('refuses stores that ignore conditions, all or one of them', async () => {
+  it('rejects stores that ignore some or all write conditions', async () => {
     server.faults.ignoreConditions = true;
     await expect(open()).rejects.toMatchObject({ code: 'unsupported' });
     server.faults.ignoreConditions = false;
@@ -427,7 +429,7 @@ describe('the object store guard', () => {
     await expect(open()).rejects.toThrow('If-Match');
   });
 
-  it('refuses a store that checks a condition before it writes, and not in one step', async () => {
+  it("rejects a store whose conditional writes aren't atomic", async () => {
     server.faults.writeDelayMs = 20;
     await expect(open()).rejects.toThrow('concurrent writes');
     expect([...server.objects.keys()]).toEqual([]);
@@ -440,9 +442,9 @@ describe('the object store guard', () => {
     ['it ignores If-Match', '3', 200],
     ['it rejected a write with the correct ETag', '4', 412],
     ['an outdated ETag still matches', '5', 200],
-    // The store confirms the write, and still has the content before it.
+    // Here, the store confirms the write but keeps the previous content.
     ["a read didn't return what was last written", '4', 200],
-  ])('refuses a store of which only this is wrong: %s', async (why, digit, status) => {
+  ])('rejects a store with just one flaw: %s', async (why, digit, status) => {
     const send = async (request: Request): Promise<Response> => {
       const body = await request.clone().text();
       if (body === digit.repeat(4_096)) return new Response('', { status });
@@ -454,7 +456,7 @@ describe('the object store guard', () => {
     expect([...server.objects.keys()]).toEqual([]);
   });
 
-  it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
+  it("stores bytes unchanged, and rejects data that isn't a string or bytes", async () => {
     const guard = await open();
     const parsed = guard.withFence(held(9), (objects) =>
       objects.write('f', { paid: true } as never),
@@ -493,12 +495,12 @@ describe('the object store guard', () => {
     await write('real', 'new');
   });
 
-  it('refuses to be opened for a semaphore', async () => {
+  it("can't be opened for a semaphore", async () => {
     const options = { lock: 'r', kind: 'semaphore' as 'lock' };
     await expect(guardObjects({ url: server.url }, options)).rejects.toThrow('Use a lock');
   });
 
-  it('refuses a name whose object was not written by a guard', async () => {
+  it('rejects a name whose object was not written by a guard', async () => {
     const guard = await open();
     await fetch(`${server.url}/plain`, { method: 'PUT', body: 'mine' });
     await expect(

@@ -5,7 +5,7 @@ import { type SeaweedFS, startSeaweedFS } from '#support/servers/seaweedfs.ts';
 import { guardObjects, type ObjectGuard, type ObjectStoreOptions } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
-/** Such as `https://KEY:SECRET@host/bucket`. */
+/** The URL has the form `https://KEY:SECRET@host/bucket`. */
 const given = process.env.HOLDFAST_TEST_S3_URL;
 
 function givenStore(text: string): ObjectStoreOptions {

@@ -1,10 +1,12 @@
+/** Tests the object store client behind a gateway that redirects requests. */
+
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { ObjectStore } from './client.ts';
 
-test('a write that a gateway redirects to a page does not count as stored', async () => {
+test("a write that a gateway redirects to a web page doesn't count as stored", async () => {
   const gateway = createServer(({ method }, response) => {
     response.writeHead(method === 'PUT' ? 303 : 200, { location: '/maintenance' }).end();
   });

@@ -3,10 +3,16 @@ import { expect, it } from 'vitest';
 import type { RedisWord } from './client.ts';
 import { guardRedis } from './index.ts';
 
-/** The verdicts of a correct server for the five tokens of the probe: 1 admits, and 0 refuses. */
+/**
+ * What a correct server returns for the probe's five tokens, where 1 means accepted and 0 means
+ * rejected.
+ */
 const CORRECT = [1, 0, 0, 0, 1];
 
-/** Answers scripts with `verdicts`, and then with 1. The commands in `failing` fail. */
+/**
+ * Creates a stub that responds to scripts with `verdicts`, and then always with 1. The commands in
+ * `failing` throw.
+ */
 function prepared(verdicts: readonly number[], failing: Readonly<Record<string, string>> = {}) {
   const sent: RedisWord[][] = [];
   const left = [...verdicts];
@@ -25,7 +31,7 @@ it.each([
   ['accepted a single-use token twice', [1, 0, 1, 0, 1]],
   ['compares tokens as strings', [1, 0, 0, 1, 1]],
   ['lost the high-water mark', [1, 0, 0, 0, 0]],
-])('a Redis that %s is refused, and the mark of the probe is deleted', async (why, verdicts) => {
+])("rejects a Redis server that %s, and deletes the probe's mark", async (why, verdicts) => {
   const { send, sent } = prepared(verdicts);
   await expect(guardRedis(send)).rejects.toMatchObject({
     code: 'unsupported',
@@ -34,13 +40,13 @@ it.each([
   expect(sent.at(-1)).toEqual(['DEL', sent.at(-2)![3]]);
 });
 
-it('a replica is refused with the error of the script, and not that of the cleanup', async () => {
+it("a replica is rejected with the script's error, not the cleanup's", async () => {
   const { send } = prepared([], { EVALSHA: 'NOSCRIPT', EVAL: 'READONLY', DEL: 'cleanup' });
   const failure = { code: 'unavailable', message: 'The Redis request failed: READONLY' };
   await expect(guardRedis(send)).rejects.toMatchObject(failure);
 });
 
-it('a failed fence is an error that has changed nothing', async () => {
+it('a failed fence has the outcome `rejected`', async () => {
   const failing: Record<string, string> = {};
   const guard = await guardRedis(prepared(CORRECT, failing).send);
   failing.EVALSHA = 'ECONNRESET';
@@ -50,7 +56,7 @@ it('a failed fence is an error that has changed nothing', async () => {
   });
 });
 
-it('numbers in a command are sent as exact decimal text', async () => {
+it('numbers in a command are sent as exact decimal strings', async () => {
   const { send, sent } = prepared(CORRECT);
   const guard = await guardRedis(send);
   const commands = [['HSET', '{r}', 7, 2n ** 53n + 1n]] as never;
@@ -58,7 +64,7 @@ it('numbers in a command are sent as exact decimal text', async () => {
   expect(sent.at(-1)!.slice(-5)).toEqual(['4', 'HSET', '{r}', '7', '9007199254740993']);
 });
 
-it('an object that is no client of Redis is refused', async () => {
+it("rejects an object that isn't a Redis client", async () => {
   await expect(guardRedis({ host: 'localhost' } as never)).rejects.toMatchObject({
     code: 'invalid-argument',
     message: expect.stringContaining('ioredis or node-redis'),

@@ -1,3 +1,5 @@
+/** Tests the Redis guard on a real server, including retried and delayed commands. */
+
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
@@ -55,7 +57,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await markOf(guard.fence, { lock: 'other' })).toBe(0);
   });
 
-  it('refuses a mistyped rule, which would admit a token again', async () => {
+  it('rejects a mistyped rule, which would otherwise let a token be reused', async () => {
     const ticket = set('sold', 'single_use' as never);
     await expect(runWith(guard, held(5), ticket)).rejects.toMatchObject({
       code: 'invalid-argument',
@@ -63,7 +65,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBeNull();
   });
 
-  it('compares tokens as numbers, exactly, up to the highest', async () => {
+  it('compares tokens numerically and exactly, up to the maximum token', async () => {
     await runWith(guard, held(9), set('a'));
     await runWith(guard, held(10), set('b'));
     await expect(runWith(guard, held(9), set('c'))).rejects.toMatchObject({ code: 'stale-token' });
@@ -81,7 +83,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await markOf(guard.fence)).toBe(Number.MAX_SAFE_INTEGER);
   });
 
-  it('runs the commands as they were at the call', async () => {
+  it('runs the commands as they were when `run` was called', async () => {
     const [commands, keys] = [[['SET', '{r}', 'paid']], ['{r}']];
     const run = guard.withFence(
       held(7),
@@ -98,7 +100,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('paid');
   });
 
-  it('does not take the answer within a MULTI of the same connection for success', async () => {
+  it("doesn't report success when its script was only queued in an open MULTI", async () => {
     const entering = guard.withFence(
       held(7),
       async (redis) => {
@@ -113,7 +115,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe(null);
   });
 
-  it('reports a command that Redis refuses as an error that a retry does not mend', async () => {
+  it('reports a command that Redis rejects as a permanent error', async () => {
     const run = (...commands: string[][]) => runWith(guard, held(7), { keys: ['{r}'], commands });
     await expect(run(['SET', '{r}', 'text'], ['INCR', '{r}'])).rejects.toMatchObject({
       code: 'invalid-argument',
@@ -144,12 +146,12 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('50000');
   });
 
-  it('reports a client without a connection as unavailable', async () => {
+  it('reports a disconnected client as unavailable', async () => {
     const opening = guardRedis(() => Promise.reject(new Error('The client is closed')));
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
-  it('refuses a word that is a list, whose items could run as a command', async () => {
+  it('rejects a nested array as an argument, because its items could run as a command', async () => {
     await client.set('{r}other', 'kept');
     for (const command of [['SET', '{r}', ['x', '2', 'DEL', '{r}other']], 'PING']) {
       const run = runWith(guard, held(5), {
@@ -181,7 +183,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   const count = { keys: ['{r}'], commands: [['INCR', '{r}']] };
 
-  it('carries out each of many runs once if all their answers are lost', async () => {
+  it('executes each of many runs once, even if all their responses are lost', async () => {
     const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) await send();
@@ -194,7 +196,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('100');
   });
 
-  it('recognises a repeated run after many runs of another guard', async () => {
+  it('recognizes a retried run after many runs by another guard', async () => {
     const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) {
@@ -207,7 +209,9 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('101');
   });
 
-  /** A guard whose client keeps a copy of each run, as a slow network may. */
+  /**
+   * Opens a guard whose client records each run, so that a test can deliver a delayed duplicate.
+   */
   const openRecorded = async (failing = 0) => {
     const copies: (() => Promise<unknown>)[] = [];
     const recorded = await guardRedis(async ([command, ...words]) => {
@@ -218,7 +222,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     return { recorded, copies };
   };
 
-  it('refuses a copy that arrives after any number of later runs', async () => {
+  it('rejects a duplicate that arrives after any number of later runs', async () => {
     const { recorded, copies } = await openRecorded();
     for (let i = 0; i < 100; i++) await runWith(recorded, held(5), set(String(i)));
     for (const arrive of copies) expect(await arrive()).toEqual([3]);
@@ -228,7 +232,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     );
   });
 
-  it('refuses a run that its caller has given up and that arrives after a later one', async () => {
+  it('rejects an abandoned run that arrives after a later one', async () => {
     const { recorded, copies } = await openRecorded(1);
     const lost = runWith(recorded, held(5), set('lost'));
     await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
@@ -237,7 +241,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('later');
   });
 
-  it('carries out a run that is overtaken by later ones', async () => {
+  it('still executes a run that later runs have overtaken', async () => {
     let release = (): void => {};
     const delayed = new Promise<void>((resolve) => {
       release = resolve;
@@ -253,7 +257,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await first).toEqual(['OK']);
   });
 
-  it('forgets the runs of guards that have been idle for more than an hour', async () => {
+  it('prunes the run records of guards that have been idle for more than an hour', async () => {
     const mark = 'holdfast:mark:{r}';
     const runWithClock = async (aheadMs: number): Promise<void> => {
       const clock = { ...systemClock, wall: () => Date.now() + aheadMs };
@@ -264,7 +268,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     const hourMs = 3_600_000;
     await runWithClock(0);
     const [first] = await runLists();
-    // Only the clock of the server is used.
+    // Pruning only depends on the server's clock.
     await runWithClock(2 * hourMs);
     await runWithClock(-2 * hourMs);
     await runWithClock(0);
@@ -277,7 +281,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await runLists()).not.toContain(first);
   });
 
-  it('reads only a part of the runs of many guards at once', async () => {
+  it('prunes a large number of run records a few at a time', async () => {
     const mark = 'holdfast:mark:{r}';
     const old = Array.from({ length: 2_000 }, (_, i) => [`runs:${i}`, '1 1 1']);
     await client.hset(mark, Object.fromEntries(old));
@@ -291,7 +295,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     }
   });
 
-  it('puts the key prefix of each client before the marks and the keys of commands', async () => {
+  it("applies each client's key prefix to both the marks and the commands' keys", async () => {
     const io = client.duplicate({ keyPrefix: 'io:' });
     const node = await createClient({ url: server.url, keyPrefix: Buffer.from('node:') }).connect();
     const commands = [['MSET', 'a', 'b', 'b', 'a'], ['PING'], ['MGET', 'a', 'b']];
@@ -342,7 +346,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(results).toEqual(steps.map(({ expected }) => expected));
   });
 
-  it('lets a reader not write', async () => {
+  it("doesn't let a reader write", async () => {
     const kind = 'read-write-lock';
     const write = runWith(
       await guardRedis(client, { kind }),
@@ -352,7 +356,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(write).rejects.toThrow('only allows reading');
   });
 
-  it('folds marks into a floor, unless they are in use or ahead of the clock', async () => {
+  it("prunes high-water marks to one lower bound, unless they're in use or ahead of the clock", async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const { fence } = await guardRedis(client, { markRetention: '4s', clock });
     for (const [lock, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
@@ -380,7 +384,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await runWith(guard, held(5), set('a'))).toEqual(['OK']);
   });
 
-  it('refuses a failed write that arrives after the next read', async () => {
+  it('rejects a timed-out write that arrives after the next read', async () => {
     let late: (() => Promise<unknown>) | undefined;
     const slow = await guardRedis(
       async ([name, ...words]) => {
@@ -400,7 +404,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('n')).toBe('100');
   });
 
-  it('gives up a fence after `waitTimeout`', async () => {
+  it('stops trying to fence after `waitTimeout`', async () => {
     let hangs = false;
     const silent = await guardRedis(([name, ...words]) =>
       hangs ? new Promise(() => {}) : client.call(String(name), words),
@@ -410,7 +414,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(entry).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
-  it('refuses another backend for every permit of a semaphore', async () => {
+  it("rejects a grant from another backend, for any of a semaphore's permits", async () => {
     const permits = await guardRedis(client, { kind: 'semaphore' });
     const show = (slot: number, backendId: string): Promise<unknown> =>
       runWith(permits, { kind: 'semaphore', slot, backendId, ...held(5) }, set(backendId));
@@ -421,7 +425,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await markOf(permits.fence, { kind: 'semaphore', slot: 2 })).toBe(0);
   });
 
-  it('refuses the handle of several locks once a newer holder of one has entered', async () => {
+  it('rejects a handle for several locks once any of them has a newer holder', async () => {
     const late = guard.withFence(
       { lock: ['a', 'b'], token: 5 },
       async (redis) => {
@@ -438,7 +442,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('x')).toBeNull();
   });
 
-  it('removes an expiry from all marks with the next run, also under the same token', async () => {
+  it('clears any expiry from its marks on the next run, even with the same token', async () => {
     const permits = await guardRedis(client, { kind: 'semaphore', lock: 'pool' });
     const grant = {
       kind: 'semaphore',
@@ -502,7 +506,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(settled.filter(({ status }) => status === 'fulfilled')).toHaveLength(1);
   });
 
-  it('refuses another lock, and another backend', async () => {
+  it('rejects another lock, and another backend', async () => {
     await expect(guard.withFence({ lock: 'x', token: 9 }, () => {}, { lock: 'r' })).rejects.toThrow(
       'lock "r"',
     );
@@ -513,7 +517,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('a');
   });
 
-  it('runs all commands, also binary ones, and returns their answers', async () => {
+  it('runs all commands, including binary ones, and returns their replies', async () => {
     const bytes = Buffer.from([0, 255, 10, 13]);
     const answers = await runWith(guard, held(1), {
       keys: ['{r}', '{r}:n'],
@@ -527,7 +531,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.getBuffer('{r}')).toEqual(bytes);
   });
 
-  it('reports the outcome as unknown when a command fails, and keeps the raised mark', async () => {
+  it('reports an unknown outcome when a command fails, and keeps the advanced high-water mark', async () => {
     await client.set('{r}', 'text');
     const failing = { keys: ['{r}'], commands: [['INCR', '{r}']] };
     await expect(runWith(guard, held(5), failing)).rejects.toMatchObject({ outcome: 'unknown' });
@@ -543,14 +547,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('b');
   });
 
-  it('keeps the mark without an expiry even when one was set on it', async () => {
+  it('never lets a high-water mark expire, even if someone sets an expiry on it', async () => {
     await runWith(guard, held(1), set('a'));
     await client.expire('holdfast:mark:{r}', 100);
     await runWith(guard, held(2), set('b'));
     expect(await client.ttl('holdfast:mark:{r}')).toBe(-1);
   });
 
-  it('refuses a key prefix if scripts cannot find the keys of a command', async () => {
+  it("rejects a key prefix if the user isn't allowed to run COMMAND GETKEYS", async () => {
     await server.command('ACL', 'SETUSER', ...'app on >secret ~* +@all -command'.split(' '));
     const prefixed = client.duplicate({ keyPrefix: 'shop:', username: 'app', password: 'secret' });
     await expect(guardRedis(prefixed).finally(() => prefixed.disconnect())).rejects.toMatchObject({
@@ -578,7 +582,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     }
   });
 
-  it('refuses a Redis that may evict marks', async () => {
+  it('rejects a Redis that may evict marks', async () => {
     await client.config('SET', 'maxmemory', '100mb');
     await client.config('SET', 'maxmemory-policy', 'allkeys-lru');
     try {
@@ -597,13 +601,13 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     }
   });
 
-  it('refuses a client whose scripts admit every token', async () => {
+  it('rejects a broken client whose scripts accept every token', async () => {
     const liar = async (words: unknown[]): Promise<unknown> =>
       words[0] === 'INFO' ? 'maxmemory:0\r\n' : [1];
     await expect(guardRedis(liar)).rejects.toThrow('accepted an older token');
   });
 
-  it('refuses a command that the script cannot run, before it runs any', async () => {
+  it("rejects a command that the script can't run before running any of the others", async () => {
     const push = (values: number): Promise<unknown> =>
       runWith(guard, held(1), {
         keys: ['{r}', '{r}:list'],

@@ -8,7 +8,7 @@ import { guardResource, type MarkCheck } from './guard.ts';
 
 const grant = { lock: 'a', token: 5, ensureHeld: () => {} };
 
-test('a single-use token writes once, and a reader never', async () => {
+test("a single-use token can write once, and a reader can't write at all", async () => {
   const store = new Map<string, string>();
   const fence = async (marks: readonly MarkCheck[]) => {
     for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
@@ -39,7 +39,7 @@ test('a grant from another backend is rejected, even for a name without a mark',
   await open().fence(await first.acquire('b'));
 });
 
-test('a semaphore is refused, because its holders would share the mark of a name', () => {
+test('a semaphore is rejected, because its holders would share one high-water mark', () => {
   const resource = { name: 'map', fence: async () => {}, createHandle: () => {} };
   expect(() => guardResource(resource, { kind: 'semaphore' })).toThrow('Use a lock');
 });
@@ -61,7 +61,7 @@ test('waitTimeout and close abort a fence that hangs', async () => {
 test.each([
   ['first', 'rejected'],
   ['repeated', 'unknown'],
-])('a write whose %s attempt is refused has the outcome %s', async (attempt, outcome) => {
+])("a write that's rejected on its %s attempt has the outcome %s", async (attempt, outcome) => {
   let stored: string | undefined;
   const fence = async ([check]: readonly MarkCheck[]) => {
     stored = check!.raise(stored);
@@ -83,7 +83,7 @@ test.each([
   { namespace: undefined, lock: 'orders/{name}', taken: ['orders/a', 'orders/b'], resource: 'b' },
   { namespace: undefined, lock: 'orders', taken: ['a', 'orders'], resource: undefined },
 ])(
-  'a name gets the check of its lock, with the namespace $namespace and the lock $lock',
+  'each resource is checked against its own lock (namespace: $namespace, lock: $lock)',
   async ({ namespace, lock, taken, resource }) => {
     await using backend = openMemoryBackend();
     await using locks = await connect(backend, { namespace });

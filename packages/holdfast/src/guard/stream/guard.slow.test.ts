@@ -1,3 +1,5 @@
+/** Tests the stream guard, which fences off older clients of a device such as a printer. */
+
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
@@ -31,7 +33,7 @@ class SlowDevice extends Duplex {
     if (this.hold) this.held.push(take);
     else take();
   }
-  /** Accepts one write every 5 ms. */
+  /** Makes the device accept one write every 5 ms. */
   slowDown(): void {
     this.hold = true;
     const timer = setInterval(() => this.held.shift()?.(), 5);
@@ -66,7 +68,7 @@ async function start(
 }
 
 describe('the stream guard', () => {
-  it('reports an invalid greeting, a connection that it ends, and a stale one', async () => {
+  it('calls `onReject` for an invalid greeting, an evicted connection, and a stale token', async () => {
     const refused: string[] = [];
     const { connect } = await start(new SlowDevice(), {
       onNewer: 'abort',
@@ -78,14 +80,14 @@ describe('the stream guard', () => {
     expect(refused).toEqual(['invalid-argument undefined', 'stale-token 33', 'stale-token 32']);
   });
 
-  it('refuses a delimiter of more than one byte', async () => {
+  it('rejects a delimiter of more than one byte', async () => {
     await expect(
       guardStream(new SlowDevice(), { marks: 'unused', resource: 'a', delimiter: 0x0d0a }),
     ).rejects.toThrow('one byte');
   });
 
   it.each(['abort', 'drain'] as const)(
-    'with %s, drops the rest of a long chunk between two frames',
+    'with %s, cuts off a long chunk at a frame boundary',
     async (onNewer) => {
       const device = new SlowDevice();
       device.hold = true;
@@ -109,7 +111,7 @@ describe('the stream guard', () => {
     },
   );
 
-  it('refuses an unknown `onNewer`, and a device that is not open for writing', async () => {
+  it('rejects an unknown `onNewer`, and a device that is not open for writing', async () => {
     const options = { marks: 'unused', resource: 'printer' };
     const mistyped = guardStream(new SlowDevice(), { ...options, onNewer: 'drop' as never });
     await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
@@ -120,7 +122,7 @@ describe('the stream guard', () => {
     }
   });
 
-  it('keeps 1 MiB of an incomplete frame, and hangs up at the next byte', async () => {
+  it('buffers up to 1 MiB of an incomplete frame, and disconnects at the next byte', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { delimiter: 10 });
     for (const [sizeBytes, reason] of [
@@ -134,7 +136,7 @@ describe('the stream guard', () => {
     expect(device.taken).toBe('one\none\n');
   });
 
-  it('tells its client and later ones why the device has failed, and raises no mark', async () => {
+  it("tells current and later clients why the device failed, and doesn't advance the high-water mark", async () => {
     const [device, marks] = [new SlowDevice(), new MemoryMarks()];
     const { connect } = await start(device, {}, marks);
     const client = await connect('holdfast 5\n');
@@ -160,7 +162,7 @@ describe('the stream guard', () => {
     expect(device.taken).toHaveLength(1_024);
   });
 
-  it('gives its reason in one line, whatever the name of the newer holder is', async () => {
+  it("keeps the rejection message on one line, whatever the newer holder's name contains", async () => {
     const { connect } = await start(new SlowDevice());
     const grant = JSON.stringify({ lock: 'printer', token: '9', holder: 'x\nok 5\ndone 3\n' });
     await expect.poll((await connect(`holdfast ${grant}\n`)).heard).toBe('ok 9\n');
@@ -188,7 +190,7 @@ describe('the stream guard', () => {
     await expect.poll(() => device.taken).toBe('one\ntwo\n');
   });
 
-  it('never ends a client without a reason if its bytes were dropped', async () => {
+  it("always tells a client why if it drops any of the client's bytes", async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { connect } = await start(device, { onNewer: 'abort' });
@@ -209,7 +211,7 @@ describe('the stream guard', () => {
     );
   });
 
-  it('refuses the waiting connections of an older holder when a newer one comes', async () => {
+  it("rejects an older holder's waiting connections when a newer holder arrives", async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { connect } = await start(device);
@@ -227,7 +229,7 @@ describe('the stream guard', () => {
     );
   });
 
-  it('refuses a holder that has become stale while the older client was drained', async () => {
+  it('rejects a holder that became stale while the previous client was draining', async () => {
     const [device, marks] = [new SlowDevice(), new MemoryMarks()];
     device.hold = true;
     const { connect } = await start(device, {}, marks);
@@ -241,7 +243,7 @@ describe('the stream guard', () => {
       .toMatch(/^stale: Stale fencing token 6: this resource has already seen token 7/);
   });
 
-  it('ends a client that has sent everything before it is admitted', async () => {
+  it('serves a client that finished sending before its token was accepted', async () => {
     const { raise } = MemoryMarks.prototype;
     const slow = vi.spyOn(MemoryMarks.prototype, 'raise');
     slow.mockImplementationOnce(async function (this: MemoryMarks, ...args) {
@@ -268,7 +270,7 @@ describe('the stream guard', () => {
     expect(keepAliveMs(port)).toBeGreaterThan(0);
   });
 
-  it('serves the newest token, closes the older connection, and then refuses its token', async () => {
+  it('serves the newest token, closes the older connection, and then rejects its token', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device);
     const older = await connect('holdfast 33 worker-1\n');
@@ -306,7 +308,7 @@ describe('the stream guard', () => {
   });
 
   it.each(['drain', 'abort'] as const)(
-    'sends nothing of the old after the first of the new (%s)',
+    "never sends the older client's bytes after the newer client's first byte (%s)",
     async (onNewer) => {
       const device = new SlowDevice();
       device.hold = true;
@@ -341,7 +343,7 @@ describe('the stream guard', () => {
     expect(device.taken === expected).toBe(true);
   });
 
-  it('ends the connection of a client that has ended when the device has accepted all', async () => {
+  it("closes a finished client's connection only after the device has accepted every byte", async () => {
     const device = new SlowDevice();
     device.slowDown();
     const { connect } = await start(device);
@@ -352,7 +354,7 @@ describe('the stream guard', () => {
     expect(heard()).toBe('ok 1\n\ndone 400000\n');
   });
 
-  it('does not confirm bytes that were pending when its program destroyed the device', async () => {
+  it("doesn't confirm bytes that were still pending when the application destroyed the device", async () => {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-stream-'));
     closing.push(() => rmSync(directory, { recursive: true }));
     const server = createServer({ pauseOnConnect: true }, (peer) =>
@@ -383,7 +385,7 @@ describe('the stream guard', () => {
     const guard = new StreamGuard(device, new MemoryMarks(), { resource: 'printer' });
     const folder = mkdtempSync(join(tmpdir(), 'holdfast-stream-'));
     closing.push(() => rmSync(folder, { recursive: true }));
-    // A Unix socket keeps what was sent when the client closes it.
+    // A Unix socket keeps the data that was sent, even after the client closes it.
     const path = join(folder, 'socket');
     guard.server.listen(path);
     await once(guard.server, 'listening');
@@ -397,11 +399,12 @@ describe('the stream guard', () => {
     await closed;
     device.push('status');
     device.slowDown();
-    // The device needs 147 writes of 5 ms each, which is most of the default second.
+    // The device needs 147 writes of 5 ms each, which is too close to the default timeout of one
+    // second.
     await expect.poll(() => device.taken.length, { timeout: 10_000 }).toBe(150_000);
   });
 
-  it('does not wait for an older client that goes on sending', async () => {
+  it("doesn't wait for an older client that keeps sending", async () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { drain: 100 });
     const older = await connect('holdfast 1\n');
@@ -416,7 +419,7 @@ describe('the stream guard', () => {
     expect(device.taken).toMatch(/^(old )+new$/);
   });
 
-  it('refuses a newer client while the device accepts no bytes', async () => {
+  it("rejects a newer client while the device isn't accepting bytes", async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { connect } = await start(device, { drain: 50 });
@@ -431,12 +434,15 @@ describe('the stream guard', () => {
     await expect.poll(() => device.taken).toBe('stucknow');
   });
 
-  it('reads the device no faster than its client, until a newer one comes', async () => {
+  it("applies a slow client's backpressure to the device until a newer client arrives", async () => {
     const device = new SlowDevice();
     const { connect } = await start(device);
     const older = await connect('holdfast 33\n');
     await expect.poll(older.heard).toBe('ok 33\n');
-    /** Returns how many bytes were read from the device until it was paused. Most are in buffers of the kernel. */
+    /**
+     * Returns how many bytes the guard read from the device before pausing it. Most of them are in
+     * kernel buffers.
+     */
     const fill = (): number => {
       older.socket.pause();
       let chunks = 0;
@@ -458,7 +464,7 @@ describe('the stream guard', () => {
     await expect.poll(newer.heard).toBe('ok 34\nlast');
   });
 
-  it('sends the preamble before a newer token, and not again for the same', async () => {
+  it('sends the preamble once for each newer token', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device, { preamble: Buffer.from('[reset]') });
     for (const [greeting, taken] of [
@@ -495,7 +501,7 @@ describe('the stream guard', () => {
     await expect.poll(() => device.taken).toBe('[reset]ab');
   });
 
-  it('sends what it has taken before it closes', async () => {
+  it('finishes writing the bytes that it has accepted before it closes', async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { guard, connect } = await start(device);
@@ -512,7 +518,7 @@ describe('the stream guard', () => {
     expect(device.taken).toBe('last');
   });
 
-  it('refuses clients while the device does not accept the preamble', async () => {
+  it('rejects clients while the device does not accept the preamble', async () => {
     const device = new SlowDevice();
     device.hold = true;
     const { connect } = await start(device, { drain: 50, preamble: Buffer.from('[reset]') });
@@ -523,7 +529,7 @@ describe('the stream guard', () => {
     device.hold = false;
     for (const take of device.held.splice(0)) take();
     await connect('holdfast 1\nb');
-    // The refused attempts shared one preamble, and the last client has sent its own.
+    // The rejected attempts shared one preamble, and the last client triggered another.
     await expect.poll(() => device.taken).toBe('[reset][reset]b');
   });
 
@@ -553,7 +559,7 @@ describe('the stream guard', () => {
     await expect.poll(late.heard).toContain('The device was closed.');
   });
 
-  it('refuses a connection without a valid first line, however long it is', async () => {
+  it('rejects a connection without a valid first line, however long it is', async () => {
     const { connect } = await start(new SlowDevice());
     for (const rubbish of ['GET / HTTP/1.1\r\n', 'holdfast\n', 'holdfast 0\n', 'x'.repeat(9_000)]) {
       const client = await connect(rubbish);
@@ -577,7 +583,7 @@ describe('the stream guard', () => {
       socket.write('more');
     }
     expect(await count()).toBe(4);
-    // These two close their connections, and the third never does.
+    // The two rejected clients close their connections, but the replaced client never does.
     for (const { socket } of refused) socket.end();
     await expect.poll(count).toBe(2);
     clock.advance(5_000);

@@ -19,17 +19,20 @@ async function setUpSlowLockRequests(delayMs: number) {
   return { take, clock };
 }
 
-test.each([0, 1, 1_000])('a slow backend grants a free lock with waitMs %i', async (waitMs) => {
-  const { take } = await setUpSlowLockRequests(4_000);
-  expect(await take('free', waitMs)).toMatchObject({ holder: 'ada' });
-});
+test.each([0, 1, 1_000])(
+  'a slow backend still grants an uncontended lock with waitMs %i',
+  async (waitMs) => {
+    const { take } = await setUpSlowLockRequests(4_000);
+    expect(await take('free', waitMs)).toMatchObject({ holder: 'ada' });
+  },
+);
 
 test.each([
   { delayMs: 100, waitMs: 1_000, endMs: 1_000 },
   { delayMs: 100, waitMs: 8_000, endMs: 8_000 },
   { delayMs: 4_000, waitMs: 1_000, endMs: 4_000 },
 ])(
-  'a wait of $waitMs ms for a holder ends after $endMs ms if the lock request takes $delayMs ms',
+  'a $waitMs ms wait for a held lock fails after $endMs ms if the lock request takes $delayMs ms',
   async ({ delayMs, waitMs, endMs }) => {
     const { take, clock } = await setUpSlowLockRequests(delayMs);
     await expect(take('taken', waitMs)).rejects.toMatchObject({ code: 'not-acquired' });

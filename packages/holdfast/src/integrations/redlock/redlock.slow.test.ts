@@ -1,3 +1,5 @@
+/** Tests that `holdfast/redlock` is a drop-in replacement for redlock, on a real Redis server. */
+
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
@@ -25,7 +27,10 @@ async function countScripts(client: Redis): Promise<number> {
 describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () => {
   let server: Awaited<ReturnType<typeof startRedis>>;
   const clients: Redis[] = [];
-  /** Each client has names of its own. */
+  /**
+   * Creates a client with its own key prefix, so that its lock names don't collide with other
+   * tests.
+   */
   const newClient = (port = server.port, keyPrefix = `${clients.length}:`): Redis => {
     clients.push(new Redis({ host: '127.0.0.1', port, keyPrefix }).on('error', () => {}));
     return clients.at(-1)!;
@@ -45,7 +50,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   ])('%s', (_, library, options) => {
     const create = (client = newClient()) => new library.default([client], { ...TRY, ...options });
 
-    test('a taken lock is refused with the errors of redlock, and is released once', async () => {
+    test("acquiring a held lock throws redlock's errors, and a lock can only be released once", async () => {
       const redlock = create();
       const emitted: Error[] = [];
       redlock.on('error', (error) => emitted.push(error));
@@ -63,7 +68,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await next.release();
     });
 
-    test('a wait that ends leaves none of its resources taken', async () => {
+    test('a wait that gives up leaves none of its resources locked', async () => {
       const redlock = create();
       await redlock.acquire(['b'], LONG_MS);
       await expect(redlock.acquire(['a', 'b'], LONG_MS, { retryCount: 1 })).rejects.toMatchObject(
@@ -85,7 +90,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await redlock.acquire(['order', 'stock'], LONG_MS);
     });
 
-    test('a release that is not awaited comes before the next call, and before `quit`', async () => {
+    test("a release that isn't awaited still finishes before the next call, and before `quit`", async () => {
       const client = newClient();
       const redlock = create(client);
       let lock = await redlock.acquire(['a'], LONG_MS);
@@ -100,7 +105,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await create(newClient(server.port, client.options.keyPrefix)).acquire(['a'], LONG_MS);
     });
 
-    test('errors have the messages of redlock, and an attempt for each retry', async () => {
+    test("errors have redlock's messages, and list one attempt for each retry", async () => {
       const redlock = create();
       const lock = await redlock.acquire(['a'], LONG_MS);
       expect(lock.attempts).toHaveLength(1);
@@ -121,7 +126,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       );
     });
 
-    test('a duration may be thousands of years, or a millisecond', async () => {
+    test('a duration can be as long as thousands of years, or as short as a millisecond', async () => {
       const redlock = create();
       const durationMs = Math.floor(Number.MAX_SAFE_INTEGER / 10);
       const lock = await (await redlock.acquire(['a'], durationMs)).extend(3 * durationMs);
@@ -131,7 +136,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await redlock.acquire(['a'], 1);
     });
 
-    test('a lock expires while its process lives', async () => {
+    test('a lock expires even if its process is still alive', async () => {
       const redlock = create();
       const lock = await redlock.acquire(['a'], 700);
       await redlock.acquire(['a'], LONG_MS, WAIT);
@@ -141,7 +146,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
     });
 
-    test('an extension replaces the lock, and makes it longer or shorter', async () => {
+    test('`extend` returns a new lock, and can lengthen or shorten the duration', async () => {
       const redlock = create();
       const first = await redlock.acquire(['a'], 1_000);
       const second = await first.extend(LONG_MS);
@@ -153,7 +158,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await redlock.acquire(['a'], LONG_MS, WAIT);
     });
 
-    test('`using` renews, and releases after a result and after an error', async () => {
+    test('`using` renews the lock, and releases it whether the callback returns or throws', async () => {
       const redlock = create();
       const signal = await redlock.using(['a'], 1_200, async (given) => {
         await pause(1_400);
@@ -183,7 +188,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await expect(lock.release()).rejects.toMatchObject(FAILED);
     });
 
-    test('wrong durations, and calls after `quit`, are refused', async () => {
+    test('rejects invalid durations, and calls after `quit`', async () => {
       const redlock = create();
       await expect(redlock.acquire(['a'], 1.5)).rejects.toThrow('integer');
       await expect(redlock.using(['a'], 550, async () => {})).rejects.toThrow(
@@ -194,7 +199,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     });
   });
 
-  test('redlock and the adapter exclude each other only in a change-over', async () => {
+  test('redlock and the adapter only exclude each other with `changeOver`', async () => {
     const client = newClient();
     const old = new realRedlock.default([client], TRY);
     const ours = new Redlock([client], { ...TRY, changeOver: true });
@@ -224,7 +229,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect((await second).token).toBeLessThan((await third).token);
   });
 
-  test('a guard accepts locks and signals, and refuses an earlier holder', async () => {
+  test("a guard accepts the adapter's locks and `using` signals, and rejects an earlier holder", async () => {
     const client = newClient(server.port, '');
     const redlock = new Redlock([client]);
     const guard = await guardRedis(client);
@@ -242,7 +247,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     });
   });
 
-  test('the signal of a holder that is cut off aborts before the next one begins', async () => {
+  test("a disconnected holder's signal aborts before the next holder starts", async () => {
     await using proxy = await startProxy(server.port);
     const cutOff = new Redlock([newClient(proxy.port, 'cut:')], { changeOver: true });
     const running = cutOff.using(['a'], 1_000, async (signal) => {
@@ -254,17 +259,17 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await expect(running).rejects.toMatchObject(FAILED);
   });
 
-  test('in a change-over, the adapter asks for a taken key no more often than redlock', async () => {
+  test('with `changeOver`, the adapter polls a held key no more often than redlock does', async () => {
     await new realRedlock.default([newClient(server.port, 'fair:')]).acquire(['a'], LONG_MS);
     const client = newClient(server.port, 'fair:');
     const requests = vi.spyOn(client, 'call');
     const redlock = new Redlock([client], { changeOver: true, retryCount: 4, retryJitter: 0 });
     await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
-    // Five attempts and the clean-up.
+    // That's five attempts, plus one request to clean up.
     expect(requests.mock.calls.length).toBeLessThanOrEqual(6);
   });
 
-  test('an extension overtakes a burst of calls, and waiters hold up no other lock', {
+  test("an extension overtakes a burst of calls, and waiters don't hold up other locks", {
     concurrent: false,
   }, async () => {
     const redlock = new Redlock([newClient()], WAIT);
@@ -284,7 +289,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all(waiters);
   });
 
-  test('a burst of free locks against a distant Redis does not fail', {
+  test('a burst of uncontended locks succeeds even if Redis has high latency', {
     concurrent: false,
   }, async () => {
     await using proxy = await startProxy(server.port, { delayMs: 15 });
@@ -292,7 +297,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all(Array.from({ length: 3_000 }, (_, i) => redlock.acquire([`${i}`], LONG_MS)));
   });
 
-  test('several resources get their turn while others queue for one of them', async () => {
+  test("a call for several resources isn't starved by other calls for one of them", async () => {
     const redlock = new Redlock([newClient()], WAIT);
     let isOver = false;
     const workers = Array.from({ length: 4 }, async () => {
@@ -305,7 +310,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all([both.release(), ...workers]);
   }, 20_000);
 
-  test('several resources leave the queues again for a nested lock', async () => {
+  test('a call for several resources steps out of the queues so that a nested lock can proceed', async () => {
     const redlock = new Redlock([newClient()], WAIT);
     const outer = await redlock.acquire(['a'], LONG_MS);
     const next = redlock.using(['a'], LONG_MS, async () => {});
@@ -316,7 +321,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all([outer.release(), next, both]);
   }, 20_000);
 
-  test('a change-over survives a moment in which the client refuses commands', async () => {
+  test('`changeOver` survives the Redis client briefly rejecting commands', async () => {
     const client = newClient();
     const redlock = new Redlock([client], { changeOver: true });
     const failOnce = () =>
@@ -329,7 +334,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await extended.release();
   });
 
-  test('a Redis that evicts is not reported as another holder', async () => {
+  test("a Redis server with an eviction policy isn't misreported as a held lock", async () => {
     await using cache = await startRedis();
     await cache.command('CONFIG', 'SET', 'maxmemory', '100mb');
     await cache.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru');
@@ -348,7 +353,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await (await extending).release();
   });
 
-  test('a call fails when Redis stays silent, and the next one succeeds', async () => {
+  test('a call fails while Redis is unresponsive, and the next one succeeds', async () => {
     await using proxy = await startProxy(server.port);
     const redlock = new Redlock([newClient(proxy.port)], TRY);
     await redlock.acquire(['a'], LONG_MS);
@@ -378,7 +383,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(sessions.size).toBe(1);
   });
 
-  test('a lock that joins a session late still lasts for its duration', async () => {
+  test('a lock that shares an existing session still lasts for its full duration', async () => {
     const redlock = new Redlock([newClient()], WAIT);
     const check = async (_: unknown, i: number) => {
       await pause(i * 7);
@@ -391,7 +396,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all(Array.from({ length: 12 }, check));
   });
 
-  test('a free lock takes two calls, a contended one few, and released locks leave no session', async () => {
+  test('an uncontended lock takes two calls, a contended one only a few, and neither leaves a session', async () => {
     await using own = await startRedis();
     const client = newClient(own.port, '');
     const redlock = new Redlock([client], WAIT);
@@ -443,7 +448,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await (await lock.extend(LONG_MS)).release();
   });
 
-  test('the keyPrefix separates locks, and is not a part of their names', async () => {
+  test("the keyPrefix isolates locks, but isn't part of their names", async () => {
     const take = (prefix: string) =>
       new Redlock([newClient(server.port, prefix)], TRY).acquire(['a'], LONG_MS);
     expect((await take('staging:')).lock).toBe('a');
@@ -453,7 +458,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(await locks.tryAcquire('a')).toBeUndefined();
   });
 
-  test('the pause after a loss is not reported as another holder', async () => {
+  test("the pause after data loss isn't misreported as a held lock", async () => {
     const redlock = new Redlock([newClient(server.port, '')], { backend: { prefix: 'lost' } });
     await redlock.acquire(['a'], LONG_MS);
     await server.command('DEL', '{lost}:data');
@@ -464,12 +469,12 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     }
   });
 
-  test('the pause after a loss covers the duration of an extension', async () => {
+  test("the pause after data loss covers a lock's extended duration", async () => {
     const redlock = new Redlock([newClient(server.port, '')], {
       ...TRY,
       backend: { prefix: 'long' },
     });
-    // A busy machine needs this long to connect, acquire and extend.
+    // A busy machine can need this long to connect, acquire, and extend.
     const firstMs = 4_000;
     await (await redlock.acquire(['a'], firstMs)).extend(LONG_MS);
     await server.command('DEL', '{long}:data');
@@ -478,7 +483,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await expect(redlock.acquire(['a'], 500)).rejects.toMatchObject(FAILED);
   });
 
-  test('the database that a client has selected counts', async () => {
+  test('uses the database that the client has selected', async () => {
     const client = newClient(server.port, '');
     client.on('ready', () => client.select(3));
     await new Redlock([client]).acquire(['selected'], LONG_MS);
@@ -486,7 +491,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(await locks.tryAcquire('selected')).toBeUndefined();
   });
 
-  test('several servers and a mistyped option are refused', () => {
+  test('rejects multiple servers, and mistyped options', () => {
     expect(() => new Redlock([newClient(), newClient()])).toThrow('Independent Redis servers');
     expect(() => new Redlock([])).toThrow('at least one redis client');
     expect(() => new Redlock([newClient()], { changeover: true } as object)).toThrow(

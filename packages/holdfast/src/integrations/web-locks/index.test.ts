@@ -1,3 +1,5 @@
+/** Tests the Web Locks API adapter. */
+
 import { expect, test } from 'vitest';
 import { NEVER_ARRIVES, setUp } from '#support/clients.ts';
 import { temporaryDirectory } from '#support/directory.ts';
@@ -22,7 +24,7 @@ test.each([
   });
 });
 
-test('the last of several thieves gets the lock, and all before it reject', async () => {
+test('when several requests steal a lock, the last one gets it and the earlier ones reject', async () => {
   const { locks, finish, queues } = await setUp();
   const { request } = webLocks(locks);
   const losers = [false, true, true].map((steal) =>

@@ -1,13 +1,15 @@
+/** Tests the rules for retrying and expiring effects. */
+
 import { expect, it } from 'vitest';
 import type { EffectRow } from '../store/schema.ts';
 import { hashValue } from '../values.ts';
 import { addResponse, isRetryable, mayHaveExpired } from './rules.ts';
 
 it.each([
-  ['an equal response of the only call is discarded', 1, 'last', '"paid"', false],
+  ['an identical response from the only call is discarded', 1, 'last', '"paid"', false],
   ['a different response from the only call needs review', 1, 'last', '"declined"', true],
-  ['an equal response from a second call needs review', 2, 'last', '"paid"', true],
-  ['an equal response from an unrecorded call needs review', 1, 'lost', '"paid"', true],
+  ['an identical response from a second call needs review', 2, 'last', '"paid"', true],
+  ['an identical response from an unrecorded call needs review', 1, 'lost', '"paid"', true],
 ])(
   'after a recovery without an idempotency key, %s',
   (_, calls, callId, text, needsIntervention) => {
@@ -24,7 +26,7 @@ it.each([
   },
 );
 
-it("doesn't retry a call once its window has closed", () => {
+it("doesn't retry an effect's call once its retry window has closed", () => {
   const row = { retryable_until: 1_000 } as EffectRow;
   expect([isRetryable(row, 999), isRetryable(row, 1_000)]).toEqual([true, false]);
 });

@@ -30,7 +30,7 @@ function setUp() {
       ),
   };
   const tables = new Tables({ clock, namespace: '', requireStore: () => store } as unknown as Host);
-  /** Counts the settled calls by how they ended. */
+  /** Counts the settled calls by outcome. */
   const ends: Record<string, number> = {};
   const count = (end: string) => {
     ends[end] = (ends[end] ?? 0) + 1;
@@ -48,7 +48,10 @@ function setUp() {
         );
       await settle();
     },
-    /** Each second, the database does this with the requests that it has received. */
+    /**
+     * Advances time. Each second, the database applies the given action to the requests that it has
+     * received.
+     */
     async pass(seconds: number, action?: 'respond' | 'fail') {
       for (let second = 0; second < seconds; second++) {
         if (action) for (const request of requests.splice(0)) request[action]();
@@ -60,7 +63,7 @@ function setUp() {
   };
 }
 
-test('a burst that takes longer than the default wait succeeds as long as the queue moves', async () => {
+test('a burst can take longer than the default timeout, as long as the queue keeps moving', async () => {
   const { clock, requests, ends, start, pass } = setUp();
   await start(3_200);
   expect(requests).toHaveLength(32);
@@ -120,7 +123,7 @@ test("a worker's statements don't wait behind a burst of calls", async () => {
   expect(requests).toHaveLength(34);
 });
 
-test('another kind of call takes turns with a burst', async () => {
+test('a different kind of call takes turns with a burst instead of waiting behind it', async () => {
   const { requests, start, pass } = setUp();
   await start(1_000);
   await start(1, {}, READ);
@@ -128,7 +131,7 @@ test('another kind of call takes turns with a burst', async () => {
   expect(requests.findIndex(({ statement }) => statement === READ)).toBe(1);
 });
 
-test('closing also closes the spare connection that a full pool made it open', async () => {
+test('closing also closes the spare connection that was opened because the pool was full', async () => {
   const clock = new ManualClock();
   let connection: AbortSignal | undefined;
   const store: Pick<Store, 'borrow' | 'connect'> = {

@@ -1,3 +1,5 @@
+/** Tests the problems that doctor and the console find in locks and schedules. */
+
 import { expect, test } from 'vitest';
 import { setUp } from '#support/clients.ts';
 import { makeOverdue, YEARLY } from '#support/schedules.ts';
@@ -13,7 +15,7 @@ const texts = async ({ context }: LockClient) =>
   (await survey(context)).findings.map(({ text }) => text);
 const leave = (waiting: Promise<unknown>): void => void waiting.catch(() => {});
 
-test('a cycle is a possible deadlock after 5 s, and a chain only a long wait', async () => {
+test('a cycle of waiters is reported as a possible deadlock after 5 s, but a chain only as a long wait', async () => {
   const { locks, other, pass } = await setUp();
   await Promise.all([locks.acquire('a'), other.acquire('b')]);
   leave(locks.acquire('b'));
@@ -33,7 +35,7 @@ test('a cycle is a possible deadlock after 5 s, and a chain only a long wait', a
   ]);
 });
 
-test('candidates, a permit that will be freed, and a wait from before the hold make no cycle', async () => {
+test("doesn't report a deadlock for candidates, a permit that will be freed, or a wait that predates the hold", async () => {
   const { locks, other, pass } = await setUp();
   await Promise.all([locks.election('x').campaign(), other.election('y').campaign()]);
   leave(locks.election('y').campaign());
@@ -59,7 +61,7 @@ test('candidates, a permit that will be freed, and a wait from before the hold m
   expect(await texts(second.locks)).toEqual([]);
 });
 
-test('the waits of all clients make a lock hot, free locks do not, and idle clients report nothing', async () => {
+test("a lock is reported as hot based on all clients' waits, while uncontended locks and idle clients aren't reported", async () => {
   const { locks, other, pass, clock, backend } = await setUp();
   const work = async (client: LockClient, name: string): Promise<void> => {
     while (clock.now() < 7_000) await client.withLock(name, () => sleep(clock, 100));
@@ -77,7 +79,7 @@ test('the waits of all clients make a lock hot, free locks do not, and idle clie
   expect((await backend.records({ prefix: '', limit: 1 })).items).toEqual([]);
 });
 
-test('the rate of a lock is true if each of its clients reports only now and then', async () => {
+test("a lock's grant rate is accurate even if each client only reports occasionally", async () => {
   const { locks, pass, clock, backend } = await setUp();
   for (let count = 0; count < 10; count++) {
     const client = await connect(backend, { clock, log: () => {} });
@@ -96,7 +98,7 @@ test('the rate of a lock is true if each of its clients reports only now and the
 });
 
 test.each([-60_000, 6_000])(
-  'a hot lock shows if the clocks of its clients are %d ms off',
+  "a hot lock is detected even if its clients' clocks are off by %d ms",
   async (skewMs) => {
     const { locks, pass, clock, backend } = await setUp();
     const skewed: Clock = {
@@ -140,7 +142,7 @@ test('a schedule whose last run failed is failing, and one without a process is 
   expect(await texts(locks)).toEqual(['"bill" is due, and no process has started it']);
 });
 
-test('the search for cycles looks at each lock request only a few times', () => {
+test('the deadlock search visits each lock request only a few times', () => {
   let looks = 0;
   const lockRequest = {
     token: 1,
@@ -171,7 +173,7 @@ test('the search for cycles looks at each lock request only a few times', () => 
   expect(findCycles(inOneProcess)).toMatchObject([[{ name: 'a' }, { name: 'b' }]]);
 });
 
-test('a holder that hangs is found although each caller gives up early', async () => {
+test('a hung holder is detected even if every caller gives up early', async () => {
   const { locks, other, pass } = await setUp();
   await other.acquire('a');
   await pass(31_000);
@@ -190,7 +192,7 @@ test('a job that hangs makes its schedule overdue', async () => {
   expect(await texts(locks)).toEqual(['"bill" is due, and its previous run is still in progress']);
 });
 
-test('a holder that is refused by its own deadline is shown with its successor, for 15 minutes', async () => {
+test('a rejected stale holder is reported along with its successor for 15 minutes', async () => {
   const { locks, other, pass } = await setUp({ holder: 'late' });
   const { token } = await locks.withLock('a', (grant) => grant);
   await other.acquire('a', { ttl: '1h' });
@@ -203,7 +205,7 @@ test('a holder that is refused by its own deadline is shown with its successor, 
   expect(await texts(locks)).toEqual([]);
 });
 
-test('damaged records are left out or named as a gap', async () => {
+test('corrupt records are skipped or reported as a gap in the diagnosis', async () => {
   const { locks } = await setUp();
   for (const key of ['summary/a', 'rejected/1/a', 'schedule/a'])
     await locks.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
@@ -221,7 +223,7 @@ test('damaged records are left out or named as a gap', async () => {
 });
 
 test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
-  'a schedule that would be costly to examine is refused (%#)',
+  'rejects a schedule that would be too expensive to evaluate (%#)',
   async (change) => {
     const { locks } = await setUp();
     const state = { cron: '* * * * *', timeZone: 'UTC' };
@@ -235,7 +237,7 @@ test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.re
   },
 );
 
-test('a silent database is a gap, and the locks are shown all the same', async () => {
+test('an unresponsive database is reported as a gap, and the locks are still shown', async () => {
   const { locks, finish } = await setUp();
   await locks.acquire('a');
   const stores = { ...findStores(locks), findDatabase: () => new Promise<never>(() => {}) };
@@ -245,7 +247,7 @@ test('a silent database is a gap, and the locks are shown all the same', async (
   });
 });
 
-test('the newest refusal comes first', async () => {
+test('rejections are listed newest first', async () => {
   const { locks, pass } = await setUp();
   for (const token of [2, 3, 1]) {
     locks.reportRejection({ guard: 'http', resource: 'orders', token, mark: 9 });
@@ -254,7 +256,7 @@ test('the newest refusal comes first', async () => {
   expect((await survey(locks.context)).rejections.map(({ token }) => token)).toEqual([1, 3, 2]);
 });
 
-test('a slow list of locks may take the whole time of a survey, but no more', async () => {
+test("listing the locks may use the survey's whole time budget, but no more", async () => {
   const { locks, other, backend, clock, finish } = await setUp();
   await other.acquire('a');
   const queues = backend.queues.bind(backend);

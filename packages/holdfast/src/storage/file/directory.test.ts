@@ -1,3 +1,5 @@
+/** Tests which directories and file systems can hold a store. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -13,24 +15,27 @@ function check(type: number, allowFuse = false): () => void {
   return () => checkFileSystem('/store', allowFuse, type);
 }
 
-test('file systems that several machines share are refused, whatever is allowed', () => {
+test('rejects file systems that several machines share, regardless of options', () => {
   const refusal = { code: 'unsupported', message: expect.stringContaining('GPFS') };
   expect(check(GPFS)).toThrow(expect.objectContaining(refusal));
   expect(check(GPFS, true)).toThrow(expect.objectContaining(refusal));
 });
 
-test('FUSE is refused until it is allowed', () => {
+test("rejects FUSE unless it's explicitly allowed", () => {
   expect(check(FUSE)).toThrow('allowFuse');
   expect(check(FUSE, true)).not.toThrow();
 });
 
-test.runIf(process.platform === 'linux')('so is a file system that is not known as local', () => {
-  expect(check(UNKNOWN)).toThrow('0x12345678');
-  expect(check(UNKNOWN, true)).not.toThrow();
-  expect(check(EXT4)).not.toThrow();
-});
+test.runIf(process.platform === 'linux')(
+  "rejects an unknown file system unless it's explicitly allowed",
+  () => {
+    expect(check(UNKNOWN)).toThrow('0x12345678');
+    expect(check(UNKNOWN, true)).not.toThrow();
+    expect(check(EXT4)).not.toThrow();
+  },
+);
 
-test('an empty directory holds no store, and gets one only if that is allowed', () => {
+test("only creates a store in an empty directory if that's allowed", () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-directory-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   const refusal = expect.objectContaining({ code: 'not-found' });
@@ -38,7 +43,7 @@ test('an empty directory holds no store, and gets one only if that is allowed', 
   expect(() => prepareDirectory(path, {})).not.toThrow();
 });
 
-test('a path with a zero byte is an invalid argument', () => {
+test('rejects a path that contains a null byte', () => {
   const refusal = expect.objectContaining({ code: 'invalid-argument' });
   expect(() => prepareDirectory('/store\0', {})).toThrow(refusal);
 });

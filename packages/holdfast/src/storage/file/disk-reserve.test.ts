@@ -1,3 +1,5 @@
+/** Tests the order in which a store reserves disk space. */
+
 import { expect, it } from 'vitest';
 import { ManualClock } from '../../base/clock.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
@@ -5,7 +7,7 @@ import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { DiskReserve } from './disk-reserve.ts';
 import type { Journal } from './journal/journal.ts';
 
-it('the table does not take the last disk space before the next owner has its journal', async () => {
+it("reserves the next owner's journal before the table can take the last of the disk space", async () => {
   const reserved: string[] = [];
   let isFull = true;
   const journal = {

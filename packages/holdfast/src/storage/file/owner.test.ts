@@ -32,7 +32,7 @@ function take(term: number, socket = `${term}.sock`): Ownership {
   return Ownership.take(directory, term, { socket, clock: systemClock });
 }
 
-test('a successor replaces the owner, which notices', () => {
+test('an owner notices when a successor replaces it', () => {
   const first = take(nextTerm(directory));
   first.ensureOwned();
   const second = take(nextTerm(directory));
@@ -41,10 +41,10 @@ test('a successor replaces the owner, which notices', () => {
   expect(ownerOf(directory)).toMatchObject({ term: 2, socket: '2.sock', pid: process.pid });
 });
 
-test('a late takeover does not replace an owner that came in between', () => {
+test("a delayed takeover doesn't replace an owner that took over in the meantime", () => {
   const late = nextTerm(directory);
   const owner = take(nextTerm(directory));
-  // What the owner writes meanwhile must not give the late process a higher term.
+  // Whatever the owner writes in the meantime must not give the delayed process a higher term.
   writeFileSync(join(directory, segmentFile({ term: owner.term, number: 1 })), '');
   expect(() => take(late, 'late.sock')).toThrow('just took over the store');
   const next = take(nextTerm(directory));
@@ -53,7 +53,7 @@ test('a late takeover does not replace an owner that came in between', () => {
   expect(ownerOf(directory)?.socket).toBe('2.sock');
 });
 
-test('a late takeover whose listing misses all links of its successors does not reuse their term', () => {
+test("a delayed takeover doesn't reuse a successor's term, even if its listing missed their links", () => {
   const late = nextTerm(directory);
   writeFileSync(join(directory, segmentFile({ term: late, number: 1 })), '');
   const owner = take(nextTerm(directory));
@@ -65,7 +65,7 @@ test('a late takeover whose listing misses all links of its successors does not 
   owner.ensureOwned();
 });
 
-test('an owner that is stopped while it removes links has removed the oldest first', () => {
+test("an owner removes old links oldest first, in case it's paused partway through", () => {
   for (const name of ['owner-1', 'owner-2', 'owner-10']) symlinkSync('x', join(directory, name));
   replaceInFs({
     renameSync: (from: string, to: string) => {
@@ -78,7 +78,7 @@ test('an owner that is stopped while it removes links has removed the oldest fir
   expect(names).toEqual([expect.stringMatching(/^former-1-/), 'owner-10', 'owner-11', 'owner-2']);
 });
 
-test('the link of a late process that was killed does not replace that of a stopped owner', async () => {
+test("a link left by a delayed process that was killed doesn't displace a paused owner's link", async () => {
   const stopped = await listenIn(directory, 'stopped.sock');
   onTestFinished(() => stopped.stop());
   take(1, 'stopped.sock');
@@ -91,7 +91,7 @@ test('the link of a late process that was killed does not replace that of a stop
   expect(await forgetEndedOwners(directory, 2)).toBe(true);
 });
 
-test('a copy without links continues after the terms of its files', () => {
+test('a copy without ownership links starts at a term higher than any in its files', () => {
   writeFileSync(join(directory, segmentFile({ term: 7, number: 3 })), '');
   expect(nextTerm(directory)).toBe(8);
 });

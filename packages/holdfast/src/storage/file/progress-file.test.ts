@@ -1,3 +1,5 @@
+/** Tests creating the progress file during a takeover. */
+
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,10 +12,10 @@ vi.mock('../../base/node/directories.ts', async (original) => {
   return { ...actual, setPermissions: vi.fn(actual.setPermissions) };
 });
 
-test('an owner that is stopped while it creates the record does not erase that of its successor', () => {
+test("an owner that's paused while creating the progress file doesn't erase its successor's", () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-progress-'));
   try {
-    // The first owner has created its draft and not written to it yet.
+    // The first owner has created its draft file, but hasn't written to it yet.
     vi.mocked(directories.setPermissions).mockImplementationOnce(() => {
       raiseProgressFile(directory, 2, { term: 2, sequence: 7 });
     });

@@ -1,3 +1,5 @@
+/** Compares the ordered table with a simple model, and checks its time and memory costs. */
+
 import * as fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
@@ -12,7 +14,7 @@ function binaryString(bytes: Bytes): string {
 
 const fromBinaryString = (binary: string): Bytes => new Uint8Array(Buffer.from(binary, 'latin1'));
 
-/** The model: the same table as a plain `Map`. */
+/** The reference model, which implements the same table with a plain `Map`. */
 class PlainTable {
   readonly values = new Map<string, Bytes>();
 
@@ -38,7 +40,7 @@ function expectSame(table: OrderedTable, plain: PlainTable): void {
   table.scan(FIRST, undefined, (key, value) => {
     const name = binaryString(key);
     const expected = plain.values.get(name);
-    // `toEqual` takes a hundred times as long.
+    // We compare the bytes directly, because `toEqual` takes a hundred times as long.
     if (!expected || Buffer.compare(value, expected) !== 0) different.push(name);
     seen.push(name);
     return true;
@@ -73,7 +75,7 @@ function write(
 }
 
 describe('the ordered table', () => {
-  test('is the same as a plain map, and so is each snapshot until it is released', async () => {
+  test("behaves like a plain map, and so does each snapshot until it's released", async () => {
     await fc.assert(
       fc.property(fc.array(change, { maxLength: 300 }), (changes) => {
         const table = new OrderedTable();
@@ -97,7 +99,7 @@ describe('the ordered table', () => {
     );
   });
 
-  test('is shown by a savepoint as it was, whenever that is read', async () => {
+  test('can be read as it was at a savepoint, no matter how much later', async () => {
     await fc.assert(
       fc.property(fc.array(change, { maxLength: 300 }), (changes) => {
         const table = new OrderedTable();
@@ -126,13 +128,13 @@ describe('the ordered table', () => {
     );
   });
 
-  test('is not changed by what was written to a snapshot before its release', () => {
+  test("isn't affected by writes to a snapshot that was then released", () => {
     const table = new OrderedTable();
     for (const name of ['a1', 'a2', 'b1', 'b2']) table.put(utf8(name), utf8(name));
     const changed = table.snapshot();
     changed.put(utf8('a1'), FIRST);
     changed.release();
-    // The next write copies what it changes to memory that is free.
+    // With a snapshot open, the next write copies its data into the memory that was just freed.
     const other = table.snapshot();
     table.put(utf8('b1'), FIRST);
     expect(text(table.get(utf8('a1'))!)).toBe('a1');
@@ -140,7 +142,7 @@ describe('the ordered table', () => {
     other.release();
   });
 
-  test('stays the same while records are moved together', () => {
+  test("keeps its contents when it's defragmented", () => {
     const random = seededRandom(7);
     const table = new OrderedTable();
     const plain = new PlainTable();
@@ -160,7 +162,7 @@ describe('the ordered table', () => {
     expectSame(table, plain);
   });
 
-  test('finds its smallest keys at the same cost in a large table while they come and go', () => {
+  test('reads few records when the smallest keys of a large table are removed and added', () => {
     const table = new OrderedTable();
     const plain = new PlainTable();
     const put = (name: string): void => {
@@ -176,10 +178,11 @@ describe('the ordered table', () => {
     const reads = vi.spyOn(RecordHeap.prototype, 'abbreviatedKeyAt');
     for (let i = 20_000; i < 20_100; i++) remove(`k/${i}`);
     for (let i = 20_099; i >= 20_050; i--) put(`k/${i}`);
-    // Each block has 256 keys, and one read of each for every change would be more than 20,000.
+    // Each block has 256 keys, so reading a whole block for every change would take more than
+    // 20,000 reads.
     expect(reads.mock.calls.length).toBeLessThan(5_000);
     reads.mockRestore();
-    // These keys have a shorter common prefix with the others.
+    // These keys share a shorter prefix than the existing keys do.
     for (const name of ['k/1', 'k', 'a']) put(name);
     for (let i = 20_050; i < 21_000; i++) remove(`k/${i}`);
     for (const [name, value] of plain.values) {
@@ -188,7 +191,7 @@ describe('the ordered table', () => {
     expectSame(table, plain);
   });
 
-  test('reads few records to insert keys into the full blocks of a checkpoint', () => {
+  test('only reads a few records to insert keys into full blocks loaded from a checkpoint', () => {
     const keyOf = (i: number): Bytes => utf8(`k${String(i).padStart(7, '0')}`);
     const table = new OrderedTable();
     const blocks = 400;
@@ -229,19 +232,19 @@ describe('the ordered table', () => {
     }
   });
 
-  test('deletes keys behind many others at the same cost', () => {
+  test("doesn't read every block to remove or add keys in the middle of a large table", () => {
     const table = new OrderedTable();
     for (let i = 20_000; i < 90_000; i++) table.put(utf8(`k/${i}`), FIRST);
     const reads = vi.spyOn(RecordHeap.prototype, 'abbreviatedKeyAt');
     for (let i = 70_000; i < 80_000; i++) table.remove(utf8(`k/${i}`));
     for (let i = 79_999; i >= 70_000; i--) table.put(utf8(`k/${i}`), FIRST);
-    // There are about 300 blocks, and one read of each for every change would be 6 million.
+    // There are about 300 blocks, so reading each one for every change would take 6 million reads.
     expect(reads.mock.calls.length).toBeLessThan(200_000);
     reads.mockRestore();
     expect(table.recordCount).toBe(70_000);
   });
 
-  test('scans the keys of any interval, even where blocks meet', () => {
+  test('scans any key range correctly, even at block boundaries', () => {
     const random = seededRandom(5);
     const table = new OrderedTable();
     for (let i = 0; i < 2_000; i += 2) table.put(utf8(`k/${10_000 + i}`), FIRST);
@@ -257,7 +260,7 @@ describe('the ordered table', () => {
     expect(wrong).toEqual([]);
   });
 
-  test('finds every key in many blocks whose first keys come and go', () => {
+  test('finds every key while the first keys of many blocks are removed and added', () => {
     const random = seededRandom(11);
     const table = new OrderedTable();
     const plain = new PlainTable();
@@ -273,7 +276,7 @@ describe('the ordered table', () => {
       const at = random.pick(names);
       const name = binaryString(at);
       if ((table.get(at) !== undefined) !== plain.values.has(name)) missed.push(name);
-      // The share of removals rises and falls, so that whole blocks appear and disappear.
+      // The fraction of removals rises and falls, so that whole blocks appear and disappear.
       if (random.chance(0.5 + 0.45 * Math.sin(i / 8_000))) {
         table.remove(at);
         plain.values.delete(name);
@@ -286,7 +289,7 @@ describe('the ordered table', () => {
     expectSame(table, plain);
   });
 
-  test('gives back the memory of overwritten records while snapshots come and go without a gap', () => {
+  test('frees overwritten records even if some snapshot is always open', () => {
     const table = new OrderedTable();
     const value = new Uint8Array(1_000);
     let open = table.snapshot();
@@ -300,7 +303,7 @@ describe('the ordered table', () => {
     expect(table.usedBytes).toBeLessThan(2_000_000);
   });
 
-  test('a record of any size never gets the slot of a smaller one in another section', () => {
+  test("never puts a large record in a smaller record's slot from another section", () => {
     const table = new OrderedTable();
     const small = new Uint8Array(130_000);
     for (let section = 0; section < 32; section++) {
@@ -313,10 +316,10 @@ describe('the ordered table', () => {
     }
   });
 
-  test('a checkpoint of its records, taken over, is the same table', () => {
+  test("has the same contents after it's loaded from its own checkpoint chunks", () => {
     const table = new OrderedTable();
     for (let i = 0; i < 5_000; i++) table.put(utf8(`${i % 3}/${i}`), new Uint8Array(i % 300));
-    // These are larger than a chunk.
+    // These values are larger than a chunk.
     for (const name of ['0/', '1/7', '1/70'])
       table.put(utf8(name), new Uint8Array(300_000).fill(7));
     const copy = new OrderedTable();

@@ -1,3 +1,5 @@
+/** Tests how the record heap allocates and reuses memory. */
+
 import { expect, test } from 'vitest';
 import { type Bytes, text, utf8 } from '../../base/bytes.ts';
 import { addToList, CHUNK_BYTES, RecordHeap, type RecordList } from './record-heap.ts';
@@ -5,7 +7,7 @@ import { addToList, CHUNK_BYTES, RecordHeap, type RecordList } from './record-he
 /** A record with an empty key and an empty value. */
 const EMPTY_RECORD: Bytes = new Uint8Array(8);
 
-test('a record keeps its room after the memory of a chunk was reused 2^21 times', () => {
+test("a record isn't overwritten after a chunk's memory has been reused 2^21 times", () => {
   const heap = new RecordHeap();
   const remove = (_firstByte: number, [address]: number[]): void => heap.remove(address!);
   for (let i = 0; i < 2 ** 21; i++) heap.appendChunk(EMPTY_RECORD, remove);
@@ -16,7 +18,7 @@ test('a record keeps its room after the memory of a chunk was reused 2^21 times'
   expect(text(heap.key(first))).toBe('a');
 });
 
-test('behind an open snapshot commits leave nothing but the records that it shows', () => {
+test('while a snapshot is open, commits only retain their removed records, in a few lists', () => {
   const heap = new RecordHeap();
   const oldest = heap.pin();
   const bytes = heap.bytesAt(heap.add(utf8('k'), utf8('v')));
@@ -34,7 +36,7 @@ test('behind an open snapshot commits leave nothing but the records that it show
   expect(heap.usedBytes).toBe(bytes);
 });
 
-test('records that a snapshot has added are handed over in lists, not one by one', () => {
+test('records that a snapshot added are freed as whole lists, not one by one', () => {
   const heap = new RecordHeap();
   const pin = heap.pin();
   const added: RecordList = { lists: [], bytes: 0 };
@@ -48,7 +50,7 @@ test('records that a snapshot has added are handed over in lists, not one by one
   expect(heap.usedBytes).toBe(0);
 });
 
-test('an index block that only a released snapshot has seen is reused behind an older one', () => {
+test('an index block that only a released snapshot could see is reused while an older snapshot is open', () => {
   const heap = new RecordHeap();
   const seenByOldest = heap.newIndexBlock();
   const oldest = heap.pin();
@@ -63,7 +65,7 @@ test('an index block that only a released snapshot has seen is reused behind an 
   expect(heap.newIndexBlock().entries).toBe(seenByOldest.entries);
 });
 
-test('records that are removed leave no holes among those whose keys begin with another byte', () => {
+test('removing records leaves no holes among records whose keys start with a different byte', () => {
   const heap = new RecordHeap();
   const value = new Uint8Array(1_000);
   const logged = Array.from({ length: 5_000 }, () => {
@@ -74,14 +76,14 @@ test('records that are removed leave no holes among those whose keys begin with 
   expect(heap.allocatedBytes).toBeLessThan(1.2 * heap.usedBytes);
 });
 
-test('records of more than half a chunk leave no memory unused', () => {
+test("records larger than half a chunk don't waste memory", () => {
   const heap = new RecordHeap();
   for (let i = 0; i < 100; i++) heap.add(utf8('k'), new Uint8Array(133_000));
   expect(heap.allocatedBytes).toBe(heap.usedBytes);
   expect(heap.evacuateSparsest()).toEqual([]);
 });
 
-test('evacuation skips chunks that are free already', () => {
+test('evacuation skips chunks that are already free', () => {
   const heap = new RecordHeap();
   const value = new Uint8Array(CHUNK_BYTES / 16);
   const addresses = Array.from({ length: 1_000 }, () => heap.add(utf8('k'), value));

@@ -19,7 +19,10 @@ import { connect, type LockClient } from '../../../index.ts';
 
 const OPTIONS = { waitTimeout: '30s', log: () => {} } as const;
 
-/** The second client waits for a lock of the first while `meanwhile` runs, and then gets it. */
+/**
+ * Makes the second client wait for the first client's lock while `meanwhile` runs, and then hands
+ * the lock over.
+ */
 async function handOver(
   from: LockClient,
   to: LockClient,
@@ -41,13 +44,13 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
   });
   afterAll(() => server?.stop());
 
-  it.concurrent('leaves a deposed primary that still answers', async () => {
+  it.concurrent('leaves a former primary that is still responding', async () => {
     await using primary = await startRedis();
     await using replica = await startReplica(primary);
     await using sentinel = await startSentinel(primary);
     await using one = await connect(sentinel.url, OPTIONS);
     await using other = await connect(sentinel.url, OPTIONS);
-    // Sentinel can then neither demote it nor end its connections.
+    // With this ACL, Sentinel can neither demote the primary nor close its connections.
     await primary.command('ACL', 'SETUSER', 'default', '-slaveof', '-replicaof', '-client');
     const held = await one.acquire('old');
     await handOver(one, other, async () => {
@@ -59,7 +62,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     await handOver(one, direct);
   });
 
-  it.concurrent('follows a slot to another node', async () => {
+  it.concurrent('follows a cluster slot that moves to another node', async () => {
     await using cluster = await startRedisCluster();
     await using one = await connect(cluster.url, OPTIONS);
     await using other = await connect(createClient({ url: cluster.url }), OPTIONS);
@@ -68,7 +71,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     expect(await before.command('DBSIZE')).toBe(0);
   });
 
-  it.concurrent('shares locks between clients with the same key prefix, and leaves them open', async () => {
+  it.concurrent("shares locks between clients with the same key prefix, and doesn't close those clients", async () => {
     const io = new IoRedis(server.url, { keyPrefix: 'app:' });
     const node = await createClient({ url: server.url, keyPrefix: Buffer.from('app:') }).connect();
     try {
@@ -82,7 +85,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     }
   });
 
-  it.concurrent('keeps key prefixes apart, with all keys and channels', async () => {
+  it.concurrent('isolates the keys and channels of clients with different key prefixes', async () => {
     await using own = await startRedis();
     const join = (keyPrefix: string) =>
       connect(new IoRedis(own.url, { keyPrefix, lazyConnect: true }), OPTIONS);
@@ -107,7 +110,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     );
   });
 
-  it.concurrent('uses the key prefix of a cluster, unless it splits the keys', async () => {
+  it.concurrent("uses a cluster client's key prefix, unless it would spread the keys across slots", async () => {
     await using cluster = await startRedisCluster();
     const rootNodes = [{ url: cluster.url }];
     await using one = await connect(createCluster({ rootNodes, keyPrefix: 'app:' }), OPTIONS);
@@ -137,7 +140,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     }
   });
 
-  it.concurrent('refuses a client that cannot tell its database, and accepts the remedy', async () => {
+  it.concurrent('rejects a client whose database number is unknown, and accepts the suggested fix', async () => {
     await server.command(
       'ACL',
       'SETUSER',
@@ -155,7 +158,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     }
   });
 
-  it.concurrent('needs only its own keys, and no commands of an administrator', async () => {
+  it.concurrent('only needs access to its own keys, and no admin commands', async () => {
     const rights =
       '~{app}:* &app:* +@read +@write +@scripting +@pubsub +@connection +info +time -function -fcall'.split(
         ' ',
@@ -168,13 +171,13 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     await expect(connect(url)).rejects.toMatchObject({ code: 'permission-denied' });
   });
 
-  it.concurrent('reports a wrong password, and does not show it', async () => {
+  it.concurrent('reports a wrong password without revealing it', async () => {
     const error = await connect(server.url.replace('secret', 'mistyped')).catch((cause) => cause);
     expect(error.code).toBe('unauthenticated');
     expect(inspect(error, { depth: 10 })).not.toContain('mistyped');
   });
 
-  it.concurrent('lets a program end without close()', async () => {
+  it.concurrent('lets a program exit without calling close()', async () => {
     const program = `
       import { createClient } from 'redis';
       import { connect } from '${new URL('../../../index.ts', import.meta.url)}';

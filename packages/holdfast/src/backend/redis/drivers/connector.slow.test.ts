@@ -1,3 +1,5 @@
+/** Tests how the backend connects to a standalone Redis server, Sentinel, and Cluster. */
+
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Cluster, Redis as IoRedis } from 'ioredis';
@@ -19,7 +21,7 @@ import { createConnector, type RedisTarget } from './connector.ts';
 
 const host = '127.0.0.1';
 const password = 'secret';
-/** Its slot is on the last node of the cluster. */
+/** This key's slot is on the last node of the cluster. */
 const key = 'a';
 const IO = { lazyConnect: true, keyPrefix: 'app:', stringNumbers: true };
 const NODE = {
@@ -44,12 +46,12 @@ it.each([
   'redis+sentinel://a',
   'redis:a',
   'redis://a?password=secret',
-])('refuses the URL %s, and shows no password', async (url) => {
+])('rejects the URL %s without revealing its password', async (url) => {
   const message = expect.not.stringContaining(password);
   await expect(createConnector(url)).rejects.toMatchObject({ code: 'invalid-argument', message });
 });
 
-it('refuses a pool', async () => {
+it('rejects a pool', async () => {
   await expect(createConnector(createClientPool() as never)).rejects.toThrow('Pass the URL');
 });
 
@@ -70,8 +72,8 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
   const seeds = (live: Redis) => [dead, live.port].map((port) => ({ host, port }));
   const TARGETS: Record<string, (nat: Nat) => string | RedisTarget> = {
     'a URL': () => `${server.url}/3?family=4`,
-    'a URL of Sentinel': () => `${sentinel.url.replace('@', `@${host}:${dead},`)}/3`,
-    'a URL of a cluster': () => cluster.url,
+    'a Sentinel URL': () => `${sentinel.url.replace('@', `@${host}:${dead},`)}/3`,
+    'a cluster URL': () => cluster.url,
     ioredis: () => new IoRedis(`${server.url}/3`, IO),
     'ioredis with Sentinel': (natMap) =>
       new IoRedis({
@@ -110,7 +112,7 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
   const primaryOf = (name: string): Redis =>
     name.includes('cluster') ? cluster.nodes[2]! : server;
 
-  it.each(Object.keys(TARGETS))('%s gives plain links to the primary', async (name) => {
+  it.each(Object.keys(TARGETS))('%s provides direct connections to the primary', async (name) => {
     const connector = await createConnector(TARGETS[name]!({}));
     const [link, subscriber] = await Promise.all([linkBy(connector), linkBy(connector)]);
     expect(await link.send(['EVAL', 'return {KEYS[1], 7}', '1', key])).toEqual([key, 7]);
@@ -146,7 +148,7 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
     },
   );
 
-  it('finds the primary of a cluster after the node of the URL has gone', async () => {
+  it("finds a cluster's primary after the node in the URL goes down", async () => {
     await using proxy = await startProxy(cluster.nodes[0]!.port);
     const connector = await createConnector(`redis://:${password}@${host}:${proxy.port}`);
     await linkBy(connector);
@@ -154,7 +156,7 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
     expect(await (await linkBy(connector)).send(['EXISTS', key])).toBe(0);
   });
 
-  it('says that Sentinel does not know a name', async () => {
+  it("reports a primary name that Sentinel doesn't know", async () => {
     await expect(linkTo(`${sentinel.url}x`)).rejects.toThrow('no primary named "mainx"');
   });
 
@@ -175,7 +177,7 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
       await expect(linkTo(client(`redis://${host}:${dead}`))).rejects.toThrow('ECONNREFUSED');
     });
 
-    it('ends attempts and commands that get no answer', async () => {
+    it('times out connection attempts and commands that get no response', async () => {
       const link = await linkTo(client(server.url));
       await server.stopProcess();
       onTestFinished(() => server.signal('SIGCONT'));

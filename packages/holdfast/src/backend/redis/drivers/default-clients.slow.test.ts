@@ -18,7 +18,7 @@ import { connect } from '../../../index.ts';
 import Redlock from '../../../integrations/redlock/index.ts';
 
 const at = ({ port }: Redis) => [{ host: '127.0.0.1', port }];
-/** Longer than a link trusts a Sentinel's response. */
+/** Longer than a connection caches a Sentinel's response. */
 const QUIET_MS = 2_100;
 
 describe.skipIf(!installed('redis-server'))('default clients', () => {
@@ -47,7 +47,7 @@ describe.skipIf(!installed('redis-server'))('default clients', () => {
 
   describe.for(Object.entries(CLIENTS))('%s', ([kind, create]) => {
     test.for(['lazy', 'connecting', 'connected'])(
-      'locks and guards when it is %s',
+      'supports locks and guards when it is %s',
       async (state) => {
         const client = create(state === 'lazy');
         const isNodeRedis = 'isOpen' in client;
@@ -87,7 +87,7 @@ describe.skipIf(!installed('redis-server'))('default clients', () => {
   });
 
   test.for(['ioredis Cluster', 'redis Cluster'] as const)(
-    'the guard finds an evicting policy through %s',
+    'the guard detects an eviction policy through %s',
     async (kind) => {
       const set = (bytes: string) =>
         Promise.all(
@@ -133,7 +133,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     await first.withLock('a', () => {});
     await sentinel.failOver();
     await using second = await connect(sentinel.url, { log() {} });
-    // This client stands for one whose last confirmation came just before the failover.
+    // This client simulates one that last confirmed the primary just before the failover.
     const late = new Redlock([new IoRedis(primary.url, { lazyConnect: true })]);
     await pause(500);
     const { expiration } = await late.acquire(['a'], 10_000);
@@ -148,7 +148,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     const grant = await locks.acquire('a');
     await sentinel.stopProcess();
     await pause(QUIET_MS);
-    // This call gives up while the link still waits for the Sentinel.
+    // This call times out while the connection is still waiting for the Sentinel.
     await Promise.allSettled([locks.inspect('b', { waitTimeout: 200 })]);
     await pause(9_000);
     expect(await locks.tryAcquire('b')).toBeDefined();

@@ -1,3 +1,5 @@
+/** Tests the rule that assigns names to replicas. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { assign, toNameId } from './assignment.ts';
@@ -8,7 +10,7 @@ const TOKEN = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const assignTo = (tokens: readonly number[], ids = IDS) =>
   assign(new Map(tokens.map((token) => [token, ids])));
 
-test('each name goes to a replica that lists it, in whichever order the lists have arrived', async () => {
+test('each name is assigned to a replica that lists it, regardless of the order of the lists', async () => {
   const entries = fc.array(fc.tuple(TOKEN, fc.shuffledSubarray(IDS.slice(0, 20))));
   await fc.assert(
     fc.property(entries, (all) => {
@@ -21,7 +23,7 @@ test('each name goes to a replica that lists it, in whichever order the lists ha
   );
 });
 
-test('with equal lists, shares differ by at most one name', async () => {
+test('when all replicas list the same names, their shares differ by at most one', async () => {
   await fc.assert(
     fc.property(fc.uniqueArray(TOKEN, { minLength: 1 }), fc.nat(50), (tokens, count) => {
       const owners = [...assignTo(tokens, IDS.slice(0, count)).values()];
@@ -31,16 +33,19 @@ test('with equal lists, shares differ by at most one name', async () => {
   );
 });
 
-test.each([2, 3, 4, 5, 6, 7, 8])('replica %i moves at most 1.5 times its share', (count) => {
-  for (let first = 1; first < 200; first += 10) {
-    const tokens = Array.from({ length: count }, (_, at) => first + at);
-    const [before, after] = [assignTo(tokens.slice(0, -1)), assignTo(tokens)];
-    const moved = IDS.filter((id) => before.get(id) !== after.get(id));
-    expect(moved.length).toBeLessThanOrEqual((1.5 * IDS.length) / count);
-  }
-});
+test.each([2, 3, 4, 5, 6, 7, 8])(
+  'adding replica %i reassigns at most 1.5 times its share of the names',
+  (count) => {
+    for (let first = 1; first < 200; first += 10) {
+      const tokens = Array.from({ length: count }, (_, at) => first + at);
+      const [before, after] = [assignTo(tokens.slice(0, -1)), assignTo(tokens)];
+      const moved = IDS.filter((id) => before.get(id) !== after.get(id));
+      expect(moved.length).toBeLessThanOrEqual((1.5 * IDS.length) / count);
+    }
+  },
+);
 
-test('the rule stays the same, because replicas of two versions must agree', () => {
+test("the assignment rule doesn't change, because replicas on different versions must agree", () => {
   const ids = IDS.slice(0, 30);
   const assigned = assign(
     new Map([

@@ -52,7 +52,7 @@ test.each([
     ['The callback for "s/a" failed: no feed'],
   ],
 ])(
-  'work that %s starts again after the restart delay, with a higher token',
+  'a callback that %s is restarted after the restart delay, with a higher token',
   async (_, work, lines) => {
     const { locks, pass, logged } = await setUp();
     const { grants } = start(locks, { names: ['a'], work });
@@ -63,7 +63,7 @@ test.each([
   },
 );
 
-test('work starts only when its guards have fenced', async () => {
+test("a callback doesn't start until its guards have fenced off older holders", async () => {
   const { locks, pass, logged } = await setUp();
   let isDown = true;
   const fence = async (): Promise<void> => {
@@ -81,7 +81,7 @@ test.each([
   [undefined, [2, 0], /keeps its lock\. Set `stopTimeout`/],
   ['3s', [1, 1], /no longer holds its lock/],
 ])(
-  'work ignores its signal while it should move, with stopTimeout %s',
+  'waits for a callback that ignores its signal when its name is reassigned, up to stopTimeout (%s)',
   async (stopTimeout, held, line) => {
     const { locks, other, pass, logged } = await setUp();
     const first = start(locks, { work: hang, stopTimeout });
@@ -101,7 +101,7 @@ test.each<[string, (scene: Scene) => unknown]>([
   ['a pause of the process', ({ clock }) => clock.skip(2 * TTL_MS)],
   ['a restore', ({ backend }) => beginEpoch(backend)],
   ['a forced release', ({ other }) => other.forceRelease('s/a', { reason: 'a test' })],
-])('after %s, hung work does not keep its name from running again', async (_, lose) => {
+])("after %s, a hung callback doesn't stop its name from running again", async (_, lose) => {
   const scene = await setUp();
   const { grants } = start(scene.locks, { names: ['a'], work: hang });
   await scene.pass(1);
@@ -137,7 +137,7 @@ test("a replica that can't read the lists isn't assigned any names", async () =>
   expect([healthy.countHeld(), healthy.grants.length]).toEqual([2, 2]);
 });
 
-test('without a log, a failure of the work is a warning of the process', async () => {
+test("without a logger, a callback's error becomes a process warning", async () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
   const { locks, pass } = await setUp({ log: undefined });
   start(locks, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
@@ -156,7 +156,7 @@ test('a replica joins again after an operator has broken its membership', async 
 });
 
 test.each([{}, { drain: '1m' }])(
-  'close(%o) hands over at once, and logs nothing',
+  'close(%o) hands names over immediately, and logs nothing',
   async (options) => {
     const { locks, other, pass, finish, logged } = await setUp();
     const work = async (grant: Grant): Promise<void> => {
@@ -174,7 +174,7 @@ test.each([{}, { drain: '1m' }])(
 );
 
 test.each(['before', 'after'])(
-  'stop ends during an outage that began %s the join, and leaves nothing',
+  '`stop` finishes and cleans up during an outage that began %s joining',
   async (when) => {
     const { locks, link, backend, pass, finish, queues } = await setUp();
     const { distribution } = start(locks);
@@ -218,7 +218,7 @@ test("callbacks keep running on a full store, and new names start once there's r
   expect([countHeld(), grants.length]).toEqual([3, 3]);
 });
 
-test('an equal list sends nothing, and an invalid one changes nothing', async () => {
+test('setting the same list again sends nothing, and setting an invalid list changes nothing', async () => {
   const { locks, link, pass } = await setUp();
   const { distribution, countHeld } = start(locks);
   await pass(1);
@@ -229,7 +229,7 @@ test('an equal list sends nothing, and an invalid one changes nothing', async ()
   expect([link.calls(), countHeld()]).toEqual([calls, 2]);
 });
 
-test('one session runs the longest list of long names', async () => {
+test('a single session can run the maximum number of long names', async () => {
   const { locks, pass } = await setUp();
   const names = Array.from({ length: 10_000 }, (_, at) => String(at).padEnd(500, 'x'));
   const { distribution } = start(locks, { names });
@@ -253,7 +253,7 @@ test.each<unknown[]>([
     { guards: [{}] },
     { waitTimeout: '1s' },
   ].map((options) => ['s', [], hang, options]),
-])('bad input is refused at once: %#', async (...input) => {
+])('invalid input is rejected immediately: %#', async (...input) => {
   const { locks } = await setUp();
   expect(() => Reflect.apply(locks.distribute, locks, input)).toThrow(
     expect.objectContaining({ code: 'invalid-argument' }),

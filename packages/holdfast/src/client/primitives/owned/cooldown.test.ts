@@ -1,4 +1,4 @@
-/** Cooldowns while the backend is slow or unreachable. */
+/** Tests cooldowns while the backend is slow or unreachable. */
 
 import { expect, it } from 'vitest';
 import { statsOf } from '#support/client-stats.ts';
@@ -6,7 +6,10 @@ import { setUp, TTL_MS } from '#support/clients.ts';
 import type { Rule, Verdict } from '../../../testing/verdicts.ts';
 import { delayResponse, dropRequest, dropResponse, onMethod } from '../../../testing/verdicts.ts';
 
-/** Cuts the connection when a lock request moves. `first` is the verdict for the request that moves it. */
+/**
+ * Drops every request once a lock request is moved to another session. `first` decides what happens
+ * to the move itself.
+ */
 function cutAtMove(first: Verdict = dropRequest()): Rule {
   let isCut = false;
   return (call) => {
@@ -16,7 +19,7 @@ function cutAtMove(first: Verdict = dropRequest()): Rule {
   };
 }
 
-it('a cooldown whose connection fails ends with its signal, and soon without one', async () => {
+it("a cooldown call that loses its connection fails when it's aborted, or after a few seconds", async () => {
   const { locks, link, pass, finish } = await setUp({ ttl: '10m' });
   link.inject(cutAtMove());
   const caller = new AbortController();
@@ -36,7 +39,7 @@ it('a cooldown whose connection fails ends with its signal, and soon without one
   });
 });
 
-it('a cooldown may be shorter than a second, and than the time of an answer', async () => {
+it('a cooldown can be shorter than a second, and even shorter than a round trip', async () => {
   const { locks, other, link, clock, finish } = await setUp();
   expect(await locks.cooldown('a', '500ms')).toBe(true);
   await finish(other.acquire('a'));
@@ -79,7 +82,7 @@ it('a lock is free after a failed cooldown, even if the outage lasts longer than
   await finish(other.acquire('a'), 2_000);
 });
 
-it('a cooldown can be ended early as an owned lock', async () => {
+it('a cooldown can be ended early by releasing it as an owned lock', async () => {
   const { locks, other } = await setUp();
   await locks.cooldown('a', '1h');
   expect(await other.ownedLocks.release('a', { owner: 'cooldown' })).toBe(true);

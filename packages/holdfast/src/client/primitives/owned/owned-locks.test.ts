@@ -32,8 +32,8 @@ async function atEachStep(verdict: Verdict, check: (scene: Scene) => Promise<voi
 test.each([
   ['a lost response', dropResponse()],
   ['a late request', arriveLate(60_000)],
-  ['a late copy', repeatLate(60_000)],
-])('%s at any step changes no result, and no later lock of the same owner', (_, verdict) =>
+  ['a delayed duplicate', repeatLate(60_000)],
+])("%s at any step doesn't change the result or affect the same owner's later lock", (_, verdict) =>
   atEachStep(verdict, async ({ locks, other, finish, pass }) => {
     const grants = await finish(locks.ownedLocks.acquire(NAMES, FIRST));
     expect(await finish(locks.ownedLocks.renew(NAMES, { ...FIRST, ttl: '30s' }))).toEqual(grants);
@@ -45,24 +45,26 @@ test.each([
 );
 
 test.each([
-  ['an answer that never comes', NEVER_ANSWERED],
+  ['a response that never arrives', NEVER_ANSWERED],
   ['a request that never arrives', NEVER_ARRIVES],
-  ['a request that arrives after the limit', delay(2_000)],
-])('with %s at any step, acquire ends in time with all new names or none', (_, verdict) =>
-  atEachStep(verdict, async ({ locks, other, finish, pass, queues }) => {
-    await other.ownedLocks.acquire('b', FIRST);
-    const acquiring = locks.ownedLocks.acquire(['a', 'b', 'c'], {
-      ...FIRST,
-      reentrant: true,
-      waitTimeout: '1s',
-    });
-    const grants = await finish(
-      acquiring.catch(() => undefined),
-      1_300,
-    );
-    await pass(TTL_MS);
-    expect((await queues()).map(({ name }) => name)).toEqual(grants ? ['a', 'b', 'c'] : ['b']);
-  }),
+  ['a request that arrives after the timeout', delay(2_000)],
+])(
+  'with %s at any step, acquire finishes on time with either all the new locks or none',
+  (_, verdict) =>
+    atEachStep(verdict, async ({ locks, other, finish, pass, queues }) => {
+      await other.ownedLocks.acquire('b', FIRST);
+      const acquiring = locks.ownedLocks.acquire(['a', 'b', 'c'], {
+        ...FIRST,
+        reentrant: true,
+        waitTimeout: '1s',
+      });
+      const grants = await finish(
+        acquiring.catch(() => undefined),
+        1_300,
+      );
+      await pass(TTL_MS);
+      expect((await queues()).map(({ name }) => name)).toEqual(grants ? ['a', 'b', 'c'] : ['b']);
+    }),
 );
 
 test.each(['acquire', 'renew'] as const)(
@@ -85,7 +87,7 @@ test.each(['acquire', 'renew'] as const)(
   },
 );
 
-test('a lock of an earlier epoch cannot be renewed, but can be released', async () => {
+test('a lock from an earlier epoch can be released, but not renewed', async () => {
   const { locks, backend, finish } = await setUp();
   await locks.ownedLocks.acquire('a', FIRST);
   await beginEpoch(backend);
@@ -111,7 +113,7 @@ test.each(['cancelled', 'closed'])('a wait that is %s leaves no lock request', a
   expect(await queues()).toMatchObject([{ name: 'b', waiters: [] }]);
 });
 
-test('renewals and the release leave no session', async () => {
+test('renewing and releasing a lock leaves no session behind', async () => {
   const { locks, backend } = await setUp();
   const sessions: string[] = [];
   for (const method of ['acquire', 'renew'] as const) {
@@ -131,7 +133,7 @@ test.each([
   ['a', { ...FIRST, ttl: 30 }],
   ['a', { ...FIRST, signal: 'stop' }],
   [['a', 7], FIRST],
-])('acquire refuses %j with %j', async (names, options) => {
+])('acquire rejects %j with %j', async (names, options) => {
   const { locks } = await setUp();
   await expect(locks.ownedLocks.acquire(names as never, options as never)).rejects.toMatchObject({
     code: 'invalid-argument',

@@ -16,7 +16,7 @@ it.each([
   ['disable', false],
   ['require', { rejectUnauthorized: false }],
   ['verify-full', { rejectUnauthorized: true }],
-])('passes on the address, the login and sslmode=%s', (mode, ssl) => {
+])('passes the address, the credentials, and sslmode=%s on to pg', (mode, ssl) => {
   expect(reveal(`${URL}?sslmode=${mode}`)).toEqual({
     host: 'db.example',
     port: 6543,
@@ -27,12 +27,12 @@ it.each([
   });
 });
 
-it('passes on the options of TLS, and the folder of a socket', () => {
+it('passes TLS options and a socket directory on to pg', () => {
   expect(reveal(URL, { ssl: { ca: 'own' } })).toMatchObject({ ssl: { ca: 'own' } });
   expect(reveal(URL, { path: '/sockets/.s.PGSQL.6543' })).toMatchObject({ host: '/sockets' });
 });
 
-it('passes on nothing if pg would connect in another way', () => {
+it("doesn't pass any settings on if pg would connect differently than postgres.js does", () => {
   for (const options of [{ ssl: 'prefer' }, { ssl: 'allow' }, { socket() {} }])
     expect(reveal(URL, options)).toBeUndefined();
   expect(reveal('postgres://ann@one.example,two.example/shop')).toBeUndefined();

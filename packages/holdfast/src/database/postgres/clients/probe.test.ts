@@ -11,9 +11,9 @@ type Send = (text: string) => Promise<unknown>;
 
 const UNSUPPORTED = { code: 'unsupported' };
 
-it('refuses a client that only has the members of a known one', async () => {
+it('rejects an object that only has the same method names as a supported client', async () => {
   const entityManager = { begin: async () => {}, commit: async () => {} };
-  // @ts-expect-error
+  // @ts-expect-error: this isn't a supported client
   await expect(createHoldfast(entityManager)).rejects.toMatchObject(UNSUPPORTED);
   const idle = { $connect() {}, $transaction: async () => {}, $extends: () => idle };
   await expect(createHoldfast(idle)).rejects.toThrow('Prisma has no');
@@ -41,7 +41,7 @@ describe.skipIf(!hasPostgres)('a faulty client', () => {
       (text, send) =>
         send(text).catch((error) => Promise.reject(Object.assign(error, { detail: undefined }))),
     ],
-  ])('is refused with "%s"', async (message, fault) => {
+  ])('is rejected with an error that says "%s"', async (message, fault) => {
     const [healthy, faulty] = [openPool(servers.direct.url), openPool(servers.direct.url)];
     onTestFinished(() => healthy.end().then(() => faulty.end()));
     await createHoldfast(healthy);

@@ -28,7 +28,7 @@ it("the callback gets the client's own transaction type", () => {
   expectTypeOf<pg.Client>().not.toExtend<PostgresClient>();
 });
 
-it('the result of `withIdempotencyKey` has the type of its JSON', () => {
+it('the result of `withIdempotencyKey` has the type that it would have after a JSON round trip', () => {
   const always = (holdfast: Holdfast<unknown>) =>
     holdfast.withLock('a', async () => 1, { waitTimeout: '1s' });
   const once = (holdfast: Holdfast<unknown>) =>

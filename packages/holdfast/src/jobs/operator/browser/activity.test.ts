@@ -1,3 +1,5 @@
+/** Tests the data behind the console's job activity chart. */
+
 import { expect, test } from 'vitest';
 import { type FinishedRow, summarizeActivity } from './activity.ts';
 
@@ -21,7 +23,7 @@ test.each([0, 299, 300, 3_599, 7_200, 86_400])(
   },
 );
 
-test("the chart starts where a partial sample does, so unread jobs don't look like a lull", () => {
+test("the chart starts at the oldest sampled job, so jobs that weren't read don't look like a lull", () => {
   const rare = { rows: [finished(3_000, 100, 'failed'), finished(5, 100, 'failed')] };
   const summarize = (isPartial: boolean) => {
     const busy = { rows: [finished(1), finished(60)], isPartial };

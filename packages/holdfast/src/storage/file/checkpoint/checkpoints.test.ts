@@ -1,3 +1,5 @@
+/** Tests writing and reading checkpoints, including during a takeover. */
+
 import {
   closeSync,
   existsSync,
@@ -27,7 +29,7 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 const MORE_THAN_ANY_DISK = 2 ** 50;
 
-test('the disk space of a new spare file counts as reserved when the file is complete', async () => {
+test("a new spare file's disk space only counts as reserved once the file is complete", async () => {
   const newest = checkpointFile({ term: 1, sequence: 1 });
   writeFileSync(join(directory, newest), new Uint8Array(2 ** 23));
   const checkpoints = new Checkpoints(directory, owning(2), async () => true);
@@ -61,10 +63,10 @@ test.each([
   },
 );
 
-test('a former owner that continues does not extend its checkpoint', async () => {
+test("a former owner that resumes can't extend its checkpoint", async () => {
   const inherited = join(directory, checkpointFile({ term: 1, sequence: 1 }));
   writeFileSync(inherited, '');
-  // The takeover comes while it opens the files.
+  // The takeover happens while the former owner is opening its files.
   const ensureOwned = (): void => {
     if (existsSync(join(directory, draftCheckpointFile(1)))) throw new Error('taken over');
   };
@@ -73,7 +75,7 @@ test('a former owner that continues does not extend its checkpoint', async () =>
   expect(readFileSync(inherited)).toHaveLength(0);
 });
 
-test('the larger file of a former owner never replaces a finished checkpoint', async () => {
+test("a former owner's larger file never replaces a finished checkpoint", async () => {
   let areFormerOwnersGone = false;
   const checkpoints = new Checkpoints(directory, owning(2), async () => areFormerOwnersGone);
   await checkpoints.write(new OrderedTable(), START);
@@ -109,13 +111,13 @@ async function writeSmallCheckpoint(): Promise<Uint8Array> {
 }
 
 function load(bytes: Uint8Array): Promise<unknown> {
-  // A file system may sync a file that is truncated and written again.
+  // Delete the file first, because some file systems sync a file that's truncated and rewritten.
   rmSync(join(directory, checkpointFile(NAME)));
   writeFileSync(join(directory, checkpointFile(NAME)), bytes);
   return loadCheckpoint(directory, NAME, new OrderedTable());
 }
 
-test('a checkpoint with a flipped bit in any byte is refused as damaged', async () => {
+test('a checkpoint with a flipped bit in any byte is rejected as damaged', async () => {
   const bytes = await writeSmallCheckpoint();
   expect(await load(bytes)).toMatchObject({ ...START, directoryId: 7 });
   for (let at = 0; at < bytes.length; at++) {
@@ -125,7 +127,7 @@ test('a checkpoint with a flipped bit in any byte is refused as damaged', async 
   }
 });
 
-test('a checkpoint that is cut off at any byte is refused as damaged', async () => {
+test('a checkpoint that is truncated at any byte is rejected as damaged', async () => {
   const bytes = await writeSmallCheckpoint();
   for (let length = 0; length < bytes.length; length++) {
     const loading = load(bytes.subarray(0, length));

@@ -1,8 +1,10 @@
+/** Tests whether journal syncs run on the main thread or in the thread pool. */
+
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../../../base/clock.ts';
 import { SyncPolicy } from './sync-policy.ts';
 
-/** Runs syncs that take these times, and returns the share that the main thread did. */
+/** Runs syncs with the given durations, and returns the fraction that ran on the main thread. */
 function shareOfMain(count: number, msOf: (sync: number) => number): number {
   const clock = new ManualClock();
   const policy = new SyncPolicy(clock);
@@ -18,17 +20,17 @@ function shareOfMain(count: number, msOf: (sync: number) => number): number {
   return onMain / count;
 }
 
-describe('the thread that syncs', () => {
-  it('is the main thread on a fast disk, also during bursts of slower syncs', () => {
+describe('a journal sync', () => {
+  it('runs on the main thread if the disk is fast, even during bursts of slower syncs', () => {
     expect(shareOfMain(10_000, (sync) => (sync % 20 < 4 ? 6 : 0.2))).toBe(1);
   });
 
-  it('is the pool on a disk that is always slow', () => {
+  it('runs in the thread pool if the disk is consistently slow', () => {
     expect(shareOfMain(10_000, () => 3)).toBeLessThan(0.005);
     expect(shareOfMain(10_000, () => 20)).toBeLessThan(0.002);
   });
 
-  it('is the main thread again when the disk has become fast', () => {
+  it('moves back to the main thread when the disk becomes fast', () => {
     expect(shareOfMain(10_000, (sync) => (sync < 500 ? 20 : 0.2))).toBeGreaterThan(0.89);
   });
 });
