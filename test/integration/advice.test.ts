@@ -23,12 +23,14 @@ const VARIANTS: Partial<Situation>[] = [
   { medium: 'radio' },
 ];
 
-test('advised code type-checks, and a wrong option does not', { timeout: 90_000 }, async () => {
+test("the recommended code type-checks, and code with a wrong option doesn't", {
+  timeout: 90_000,
+}, async () => {
   const winner = { name: 'Central coordinator', hasDeadline: true, waitMs: 1 };
   const programs = RESOURCES.flatMap((resource) =>
     VARIANTS.map((variant) => makePlan({ ...USUAL, resource, ...variant }, winner).code),
   );
-  // Inside the package, so that its own name resolves.
+  // The files go inside the package, so that they can import it by name.
   mkdirSync('.cache', { recursive: true });
   const directory = mkdtempSync(join('.cache', 'advice-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));

@@ -28,10 +28,10 @@ async function client(target: Parameters<typeof connect>[0]): Promise<LockClient
 
 const store = (): string => `file:${join(root, 'locks')}`;
 
-describe('locks that were deleted while the guarded data stayed', () => {
+describe('after the lock store is deleted but the guarded data remains', () => {
   let directory: FileGuard;
   let old: Grant;
-  /** Of the time when it was held. */
+  /** The old grant, serialized while it was still held. */
   let oldText: string;
   beforeEach(async () => {
     directory = await guardFiles(join(root, 'data'), { lock: 'orders' });
@@ -46,7 +46,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
     rmSync(join(root, 'locks'), { recursive: true });
   });
 
-  it('grants of a new store are refused with instructions, whatever their token', async () => {
+  it('grants from a new store are rejected with instructions, regardless of their token', async () => {
     const grant = await (await client(store())).acquire('orders');
     const { lock, backendId } = grant;
     for (const shown of [grant, { lock, backendId, token: old.token + 100 }]) {
@@ -63,7 +63,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
     await directory.withFence({ lock, token: old.token + 100 }, (dir) => dir.write('a.txt', 'new'));
   });
 
-  it('a new store that took the place of the old one goes on above its tokens', async () => {
+  it('a new store that adopts the old backend ID continues with higher tokens', async () => {
     const operator = await client(store());
     await beginEpoch(store(), { backendId: old.backendId, above: 0 });
     await operator.close();
@@ -75,7 +75,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
   });
 });
 
-it('a copy of the store is the same backend, with higher tokens', async () => {
+it('a copied store keeps its backend ID, and issues higher tokens', async () => {
   const [source, target] = [openMemoryBackend(), openMemoryBackend()];
   closing.push(() => Promise.all([source.close(), target.close()]));
   await using guard = await guardFiles(join(root, 'data'), { lock: 'x' });

@@ -45,7 +45,7 @@ async function open(url: string): Promise<Backend> {
   return backend;
 }
 
-/** One token of each primitive that computes its own. */
+/** Returns one token from each primitive that computes its tokens differently. */
 async function tokensOf(backend: Backend): Promise<Token[]> {
   await using locks = await connect(backend);
   const grants = [
@@ -60,7 +60,7 @@ async function tokensOf(backend: Backend): Promise<Token[]> {
 
 describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', () => {
   test.each(['directory', 'postgres'] as const)(
-    'a new store begins at the clock: %s',
+    "a new store's tokens start above the clock: %s",
     async (kind) => {
       const byClock = tokenByClock(Date.now());
       expect(Math.min(...(await tokensOf(await open(await URLS[kind]()))))).toBeGreaterThan(

@@ -13,7 +13,7 @@ import { createHoldfast } from '../../packages/holdfast/src/database/postgres/in
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 
 const SERVERS = { postgres: startPostgres, 'redis-server': startRedis, etcd: startEtcd };
-/** The client repeats a lost request only after a quarter of its TTL. */
+/** Code that drops the next request. The client only retries it after a quarter of the TTL. */
 const LOSE_A_REQUEST = 'locks.backend.apply = () => new Promise(() => delete locks.backend.apply)';
 
 for (const [command, start] of Object.entries(SERVERS)) {
@@ -28,7 +28,7 @@ for (const [command, start] of Object.entries(SERVERS)) {
 
     test.concurrent.each([
       ['a natural exit delivers all releases', '', 0],
-      ['a natural exit repeats a lost release', LOSE_A_REQUEST, 0],
+      ['a natural exit retries a lost release', LOSE_A_REQUEST, 0],
       ['close delivers all releases', 'await locks.close(); process.exit()', 0],
       ['control: process.exit leaves the locks to their TTL', 'process.exit()', 2],
     ])('%s', async (_, ending, taken) => {
@@ -47,7 +47,7 @@ for (const [command, start] of Object.entries(SERVERS)) {
       expect((await locks.backend.queues({ exactly: names })).items).toHaveLength(taken);
     });
 
-    test('a client never finds its own released lock taken', async () => {
+    test('a client never finds a lock still held after releasing it', async () => {
       await using locks = await connect(url, { releaseInBackground: true });
       for (let round = 0; round < 30; round++) {
         const options = round % 3 === 0 ? { ttl: '1m' } : {};

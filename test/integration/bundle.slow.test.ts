@@ -42,7 +42,7 @@ test.each(FORMATS)('a bundle of format %s takes a lock in a directory', (format)
   expect(run.stdout).toMatch(/^held \d+\n$/);
 });
 
-test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
+test("a minified bundle loads `pg` from its own directory, or says that it's missing", () => {
   const directory = freshDirectory('bundle');
   const open = JSON.stringify(
     join(import.meta.dirname, '../../packages/holdfast/src/postgres/driver.ts'),
@@ -56,7 +56,7 @@ test('a minified bundle loads `pg` from beside it, or says that it is missing th
 });
 
 test.skipIf(!locate('deno'))(
-  'Deno and Node.js use one directory in turn',
+  'Deno and Node.js can take turns using the same directory',
   () => {
     const run = bundled(freshDirectory('bundle'), 'esm', PROGRAM);
     const runDeno = () => run(locate('deno')!, 'run', '--quiet', '--allow-all');

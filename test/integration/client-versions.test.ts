@@ -6,11 +6,14 @@ import { listFiles } from '../../scripts/markdown.ts';
 
 const clients = readTestedClients();
 
-test.each(clients)('the table has the versions of $name in package.json', ({ name, pinned }) => {
-  expect(pinned).toEqual(findPins(name).map(({ version }) => version));
-});
+test.each(clients)(
+  'the table lists the same versions of $name as package.json',
+  ({ name, pinned }) => {
+    expect(pinned).toEqual(findPins(name).map(({ version }) => version));
+  },
+);
 
-test('the table has every client that the tests of the guards import', () => {
+test('the table lists every client that the guard tests import', () => {
   const imported = ['orms', 'stores', 'guards']
     .flatMap((folder) => listFiles(`test/support/${folder}`))
     .flatMap(

@@ -32,7 +32,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(home, { recursive: true, force: true }));
 
-/** Times, numbers, names of hosts and the width of columns depend on the machine. */
+/** Masks times, numbers, host names, and column widths, which depend on the machine. */
 function comparable(output: string): string {
   return output
     .replace(/"holder":"[^"]*"/g, '"holder":"…"')
@@ -42,10 +42,10 @@ function comparable(output: string): string {
     .trim();
 }
 
-test.concurrent.each(examples)('example %#', async (text) => {
+test.concurrent.each(examples)('example %# prints the output that the docs show', async (text) => {
   const commands = text.split('\n').filter((line) => line.startsWith('$ '));
   const expected = text.split('\n').filter((line) => !line.startsWith('$ '));
-  // Each example has locks of its own, as on a fresh machine.
+  // Each example gets its own lock store, as on a fresh machine.
   const state = mkdtempSync(join(home, 'state-'));
   const { HOLDFAST_URL: _, ...inherited } = process.env;
   const env = {
@@ -56,11 +56,11 @@ test.concurrent.each(examples)('example %#', async (text) => {
   const script = commands.map((line) => line.slice(2)).join('\n');
   const { stdout } = await promisify(execFile)('sh', ['-ec', script], { cwd: home, env });
   const shown = comparable(expected.join('\n').replace(/^…/, ''));
-  // A first line of "…" stands for output that the page leaves out.
+  // If the first line is "…", the page has left out some output.
   expect(comparable(stdout).slice(expected[0] === '…' ? -shown.length : 0)).toBe(shown);
 });
 
-test('the pages have examples, and the exit codes of the program', () => {
+test('the docs have CLI examples, and list the same exit codes as the program', () => {
   expect(examples.length).toBeGreaterThan(5);
   const codes = readFileSync('docs/guides/command-line.md', 'utf8')
     .match(/(?<=^\| )\d+(?= \|)/gm)

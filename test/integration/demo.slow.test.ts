@@ -62,18 +62,24 @@ test('a story stops when its worker dies, and works again after a restart', asyn
 test.each([
   ['order-1', 'call-again', /charged 2 times/],
   ['order-2', 'abandon', /without a receipt/],
-])('the payment story for %s admits the damage after %s', async (order, decision, conclusion) => {
-  await press("Lose a payment's response");
-  await expect
-    .poll(async () => (await readStory('payment')).status, PATIENTLY)
-    .toBe('waiting-for-visitor');
-  const headers = { [CONSOLE_HEADER]: '1' };
-  const id = `charge/${order}`;
-  const effect = await fetch(`${demo.url}?api=effect&id=${id}`, { headers });
-  const { version } = (await effect.json()) as { version: string };
-  await post(`?${new URLSearchParams({ api: 'resolve-effect', id, decision, version })}`, headers);
-  expect(await waitForConclusion('payment')).toMatch(conclusion);
-});
+])(
+  'the payment story for %s reports the damage that %s causes',
+  async (order, decision, conclusion) => {
+    await press("Lose a payment's response");
+    await expect
+      .poll(async () => (await readStory('payment')).status, PATIENTLY)
+      .toBe('waiting-for-visitor');
+    const headers = { [CONSOLE_HEADER]: '1' };
+    const id = `charge/${order}`;
+    const effect = await fetch(`${demo.url}?api=effect&id=${id}`, { headers });
+    const { version } = (await effect.json()) as { version: string };
+    await post(
+      `?${new URLSearchParams({ api: 'resolve-effect', id, decision, version })}`,
+      headers,
+    );
+    expect(await waitForConclusion('payment')).toMatch(conclusion);
+  },
+);
 
 test.each([
   [

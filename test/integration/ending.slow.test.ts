@@ -107,7 +107,7 @@ async function startEtcdMember(): Promise<Started> {
   return { url: member.url.replace('http:', 'etcd:'), stop: () => member.stop() };
 }
 
-/** On these backends, connections and timers exist also while the client is idle. */
+/** These backends keep connections and timers open even while the client is idle. */
 describe.each([
   { name: 'etcd', commands: ['etcd'], start: startEtcdMember },
   {
@@ -116,16 +116,19 @@ describe.each([
     start: startPostgres,
   },
 ])('on $name', ({ commands, start }) => {
-  it.skipIf(!installed(...commands))('only waiting keeps a program running', async () => {
-    const server = await start();
-    try {
-      const ends = run(server.url, `locks.view('settings/'); ${HANDOVER}`);
-      const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait));
-      expect(await Promise.all([ends, ...waits])).toEqual([0, 7, 7, 7]);
-    } finally {
-      await server.stop();
-    }
-  });
+  it.skipIf(!installed(...commands))(
+    "a program only stays running while it's waiting for something",
+    async () => {
+      const server = await start();
+      try {
+        const ends = run(server.url, `locks.view('settings/'); ${HANDOVER}`);
+        const waits = WAITS.map(([, wait]) => run(server.url, EXIT_LATER + wait));
+        expect(await Promise.all([ends, ...waits])).toEqual([0, 7, 7, 7]);
+      } finally {
+        await server.stop();
+      }
+    },
+  );
 
   it.skipIf(!installed(...commands))(
     'a schedule keeps a program running until it stops',

@@ -25,7 +25,7 @@ test.each(EXAMPLES)('%s imports only its own files and the packages that it decl
 });
 
 test.each(EXAMPLES)(
-  'each control of %s fits its code, and expects another result',
+  'each control of %s applies to its code, and expects a different result',
   async (name) => {
     const { controls, expected } = (await load('example', name)) as ExampleStory;
     expect(controls).not.toEqual([]);
@@ -36,7 +36,7 @@ test.each(EXAMPLES)(
   },
 );
 
-test('an edit fails unless it matches exactly once', () => {
+test("a control's edit fails unless it matches exactly once", () => {
   expect(() => applyEdit('a a', ['file', 'a', 'b'])).toThrow('2 times');
   expect(() => applyEdit('c', ['file', 'a', 'b'])).toThrow('0 times');
 });

@@ -22,9 +22,9 @@ import { connect, type LockClient } from '../../packages/holdfast/src/client/cli
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
-/** Each command of these groups has its own examples. */
+/** In these groups, each subcommand has its own examples. */
 const GROUPS = ['lock', 'store', 'kv'];
-/** They run until they are stopped, or need what only their own tests have. */
+/** These commands run until they're stopped, or need a setup that only their own tests have. */
 const TESTED_ELSEWHERE = [
   'migrate',
   'console',
@@ -35,10 +35,10 @@ const TESTED_ELSEWHERE = [
   'jobs',
   'effects',
 ];
-/** They start processes. */
+/** These commands start other processes, so their examples run in a shell. */
 const IN_A_SHELL = ['run', 'lead'];
 
-/** What the examples of a command rely on. */
+/** Setup commands that each command's examples depend on. */
 const BEFORE: Readonly<Record<string, readonly string[]>> = {
   'lock renew': [
     'grant=$(holdfast lock take renewed)',
@@ -52,7 +52,7 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
   'kv del': ['holdfast kv put config/theme dark', 'holdfast kv put config/size 3'],
 };
 
-/** Examples that cannot succeed here: a token that exists only in the help, and addresses of the network. */
+/** Examples that can't succeed here, because they use a made-up token or network address. */
 const FICTIONAL = ['--token 33', '--address', '--database'];
 /** These need a database, so `cli/jobs.slow.test.ts` runs them. */
 const DATABASE_SCHEDULES = ['cron history', 'cron run', 'cron pause', 'cron resume'];
@@ -71,7 +71,8 @@ const usages = new Map<string, string>();
 
 beforeAll(async () => {
   cli = await loadProgram();
-  // The examples of `break` release a lock that those of `token` take, so the order of the help matters.
+  // The examples for `break` release a lock that the examples for `token` take, so they have to run
+  // in the help's order.
   for (const command of cli.commands) {
     const name = command.name();
     if (!GROUPS.includes(name)) usages.set(name, helpOf(command));
@@ -105,7 +106,7 @@ function helpOf(command: Command['commands'][number]): string {
   return [command.helpInformation(), ...command.commands.map(helpOf)].join('\n');
 }
 
-/** The lines that begin with `holdfast`, without what explains them. */
+/** Returns the lines that start with `holdfast`, without their descriptions. */
 function examplesIn(usage: string): string[] {
   const lines = usage.matchAll(/^ {2}((?:\w+=\$\()?holdfast .*?)(?: {2,}.*)?$/gm);
   return [...lines].map(([, line = '']) => line).filter((line) => !/\[|…| [A-Z]{3,}/.test(line));
@@ -113,7 +114,7 @@ function examplesIn(usage: string): string[] {
 
 const variables = new Map<string, string>();
 
-/** The words of a line. Quotes are removed, and variables replaced. */
+/** Splits a line into words, removing quotes and expanding variables. */
 function wordsIn(line: string): string[] {
   const words = line.match(/'[^']*'|"[^"]*"|\S+/g) ?? [];
   return words.map((word) => {
@@ -122,7 +123,10 @@ function wordsIn(line: string): string[] {
   });
 }
 
-/** Returns the exit code. Redirections of the output, and what follows after `&&`, are left out. */
+/**
+ * Runs an example and returns its exit code. Output redirections and anything after `&&` are
+ * ignored.
+ */
 async function runHere(line: string): Promise<number> {
   const pattern = /^(?:(\w+)=\$\()?holdfast ?(.*?)\)?(?: (?:&&|>+) .*)?$/;
   const [, variable, text = ''] = pattern.exec(line)!;
@@ -193,7 +197,7 @@ test('the examples in the help work', async () => {
         .replace('redis://10.0.0.1', redis?.url ?? 'memory:');
       await run(name, local.replace('etcd://10.0.0.1:2379', url));
     }
-    // Its changes would disturb `copy`.
+    // Stop this program now, because its writes would interfere with the `copy` examples.
     if (name === 'cron') await program.close();
   }
   expect(failures).toEqual([]);

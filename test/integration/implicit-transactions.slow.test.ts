@@ -100,7 +100,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     return { orm, holdfast, sell };
   }
 
-  /** The pool has one connection, so an exit that is refused too late would hang. */
+  /**
+   * Expects each attempt to leave the transaction to be rejected. The pool has one connection, so
+   * rejecting one too late would hang.
+   */
   async function expectRefused<L extends Opened>(
     open: Open<L>,
     list: (orm: L) => (() => PromiseLike<unknown>)[],
@@ -115,7 +118,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   }
 
   function testContext(open: Open<Opened>): void {
-    it('commits and rolls back with each kind of work', async () => {
+    it('commits and rolls back in every kind of callback', async () => {
       const { holdfast, sell } = await setUp(open);
       const id = () => `${Math.random()}`;
       const kinds: ((work: () => Promise<void>) => Promise<unknown>)[] = [
@@ -141,7 +144,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(kinds.map(() => 'ann'));
     });
 
-    it('refuses the writes of a holder that has lost its lock', async () => {
+    it('rejects the writes of a holder that has lost its lock', async () => {
       const { orm, holdfast, sell } = await setUp(open);
       const grant = await locks.acquire('a');
       const [begun, replaced] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
@@ -157,7 +160,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['new']);
     });
 
-    it('cancels a statement when the work itself aborts the call', async () => {
+    it('cancels a statement when the callback aborts its own call', async () => {
       const { orm, holdfast } = await setUp(open);
       const controller = new AbortController();
       const sleepers = async () =>
@@ -177,12 +180,12 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       await expect.poll(sleepers, { timeout: 20_000 }).toBe(0);
     });
 
-    it('keeps an audit row and a nested call of work that fails', async () => {
+    it('keeps writes made with `outside` or in a nested call when the outer callback fails', async () => {
       const { orm, holdfast, sell } = await setUp(open);
       const failing = holdfast.withLock('a', async (tx) => {
         await Promise.all([holdfast.outside(() => sell('audit')), sell('beside')]);
         await holdfast.withLock('b', async () => {
-          // With MikroORM, no lock can join.
+          // MikroORM doesn't support joining a lock to a running transaction.
           if (!orm.client.em) await holdfast.withLock('c', () => sell('joined'), { tx });
           await sell('nested');
         });
@@ -193,7 +196,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['audit', 'nested', 'once']);
     });
 
-    it("refuses a call within the application's transaction, which would wait for the pool", async () => {
+    it("rejects a call within the application's transaction, which would wait for the pool", async () => {
       const { orm, holdfast } = await setUp(open, 1);
       await using grant = await locks.acquire('b');
       for (const call of [
@@ -204,7 +207,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         await expect(orm.transact(call)).rejects.toThrow('Take the lock first');
     });
 
-    it("separates parallel calls that leave the application's transaction", async () => {
+    it("gives parallel `outside` calls their own transactions, separate from the application's", async () => {
       const { orm, holdfast, sell } = await setUp(open);
       const begun = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
       const both = Promise.all(begun.map(({ promise }) => promise));
@@ -226,7 +229,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['ann']);
     });
 
-    it('leaves other requests alone while the pool is full', async () => {
+    it("doesn't affect other requests while the pool is full", async () => {
       const { holdfast, sell } = await setUp(open, 2);
       const requests = Array.from({ length: 20 }, (_, i) => [
         expect(holdfast.withLock(`a${i}`, () => sell('bob').then(fail))).rejects.toThrow(NO),
@@ -236,7 +239,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(Array(40).fill('ann'));
     });
 
-    it('refuses the leftover tasks of failed work', async () => {
+    it('rejects writes from tasks left over from a failed callback', async () => {
       const { orm, holdfast, sell } = await setUp(open);
       const ended = Promise.withResolvers<void>();
       let tasks: Promise<unknown>[] = [];
@@ -262,13 +265,13 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['ann']);
     });
 
-    it('finds a call that waits for its own caller', async () => {
+    it("detects a nested call that waits for its own caller's lock", async () => {
       const { holdfast } = await setUp(open);
       const inner = async () => await holdfast.withLock('a', () => {});
       await expect(holdfast.withLock('a', inner)).rejects.toMatchObject({ code: 'deadlock' });
     });
 
-    it('logs no warning about an untouched tx', async () => {
+    it("doesn't warn about an unused tx if the callback wrote implicitly", async () => {
       log.mockClear();
       const { holdfast, sell } = await setUp(open);
       await holdfast.withLock('a', () => sell('ann'));
@@ -283,7 +286,8 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     (name) => testContext(IMPLICIT_ORMS[name]!),
   );
 
-  // The first driver is the library's default, and its manual recommends the second.
+  // typeorm-transactional uses the first storage driver by default, and its manual recommends the
+  // second.
   describe.each(['CLS_HOOKED', 'AUTO'] as const)('TypeORM, typeorm-transactional, %s', (driver) => {
     beforeAll(() => {
       delete createRequire(import.meta.url)('typeorm-transactional/dist/storage').storage.driver;
@@ -320,7 +324,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['control', 'control']);
     });
 
-    it('refuses the exits', () =>
+    it('rejects every attempt to escape the transaction', () =>
       expectRefused(openTypeormTransactional, ({ client, injected, connectionName }) => [
         () => client.transaction((tx) => tx.query(INSERT)),
         () => client.createEntityManager().save('sales', saleTo('ann')),
@@ -332,24 +336,28 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         ),
       ]));
 
-    it.runIf(database.name === 'PostgreSQL')('calls a lost commit no rollback', async () => {
-      const { orm, holdfast } = await setUp(openTypeormTransactional);
-      const [hook, completed] = [vi.fn(), Promise.withResolvers<unknown>()];
-      const lost = holdfast.withLock('a', () => {
-        transactional.runOnTransactionCommit(hook);
-        transactional.runOnTransactionRollback(hook);
-        transactional.runOnTransactionComplete(completed.resolve);
-        // PostgreSQL runs the query of such a cursor during the commit.
-        return orm.client.query(
-          'declare last cursor with hold for select pg_terminate_backend(pg_backend_pid()), pg_sleep(9)',
-        );
-      });
-      await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
-      expect(await completed.promise).toMatchObject({ outcome: 'unknown' });
-      expect(hook).not.toHaveBeenCalled();
-    });
+    it.runIf(database.name === 'PostgreSQL')(
+      "doesn't run the commit or rollback hooks when a commit's outcome is unknown",
+      async () => {
+        const { orm, holdfast } = await setUp(openTypeormTransactional);
+        const [hook, completed] = [vi.fn(), Promise.withResolvers<unknown>()];
+        const lost = holdfast.withLock('a', () => {
+          transactional.runOnTransactionCommit(hook);
+          transactional.runOnTransactionRollback(hook);
+          transactional.runOnTransactionComplete(completed.resolve);
+          // PostgreSQL runs a `with hold` cursor's query during the commit, so this kills the
+          // connection mid-commit.
+          return orm.client.query(
+            'declare last cursor with hold for select pg_terminate_backend(pg_backend_pid()), pg_sleep(9)',
+          );
+        });
+        await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
+        expect(await completed.promise).toMatchObject({ outcome: 'unknown' });
+        expect(hook).not.toHaveBeenCalled();
+      },
+    );
 
-    it('runs the hooks after the real outcome, and lets them write', async () => {
+    it('runs commit and rollback hooks after the real outcome is known, and lets them write', async () => {
       const { orm, holdfast, sell } = await setUp(openTypeormTransactional, 1);
       const seen: unknown[] = [];
       const work = (customer: string) => {
@@ -371,7 +379,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
   });
 
-  it('@nestjs-cls/transactional refuses the exits', () =>
+  it('with @nestjs-cls/transactional, rejects every attempt to escape the transaction', () =>
     expectRefused(openNestjsCls, ({ client, options: { context: host } }) => [
       () => host.withTransaction(Propagation.RequiresNew, () => host.tx.query(INSERT)),
       () => host.withTransaction(Propagation.NotSupported, () => host.tx.query(INSERT)),
@@ -379,9 +387,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       () => client.query(INSERT),
     ]));
 
-  // Holdfast doesn't patch a plain driver's pool, so only the `TransactionHost` can reject its exits.
+  // Holdfast doesn't patch a plain driver's pool, so it can only catch attempts to escape the
+  // transaction that go through `TransactionHost`.
   it.each(['Prisma', database.driver])(
-    '@nestjs-cls/transactional rejects its own exits with %s',
+    "with @nestjs-cls/transactional and %s, rejects the library's own ways to escape the transaction",
     (client) =>
       expectRefused(
         async (url, poolSize) => {
@@ -402,7 +411,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       ),
   );
 
-  it('an extension of Prisma cannot take a call on tx out of the transaction', async () => {
+  it("a Prisma extension can't move a call on tx out of the transaction", async () => {
     const orm = await openOrm<Opened>(database.clients.Prisma!);
     const base = orm.client;
     const strike = (client: Foreign) => client.sale.updateMany({ data: { customer: 'deleted' } });
@@ -416,10 +425,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     const holdfast = await openHoldfast({ ...orm, client });
     const sell = (tx: unknown) => orm.sell(tx, saleTo('ann'));
     await holdfast.withLock('a', async (tx: Foreign) => {
-      // Only version 7 has nested transactions.
+      // Only Prisma 7 supports nested transactions.
       await (tx.$transaction?.(sell) ?? sell(tx));
       await holdfast.withLock('b', sell);
-      // Prisma sends the requests of one run together.
+      // Prisma batches the requests that are made in the same tick.
       await Promise.all([
         tx.sale.findMany(),
         holdfast.outside(() => client.$transaction([client.sale.findMany()])),
@@ -435,7 +444,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   describe('Sequelize', () => {
-    it('refuses the exits', () =>
+    it('rejects every attempt to escape the transaction', () =>
       expectRefused(openSequelizeCls, ({ client }) => [
         () => client.query(INSERT, { transaction: null }),
         () => client.models.sales!.create({ ...saleTo('ann') }, { transaction: null }),
@@ -445,7 +454,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
           ),
       ]));
 
-    it('rolls inner transactions back with the work', async () => {
+    it("rolls inner transactions back along with the callback's transaction", async () => {
       const { orm, holdfast, sell } = await setUp(openSequelizeCls);
       const hook = vi.fn();
       const failing = holdfast.withLock('a', async () => {
@@ -460,7 +469,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(hook).not.toHaveBeenCalled();
     });
 
-    it('undoes all of a failed inner transaction, and nothing else', async () => {
+    it('undoes everything in a failed inner transaction, and nothing else', async () => {
       const { orm, holdfast, sell } = await setUp(openSequelizeCls, 1);
       const seen: string[][] = [];
       const service = (customer: string, next?: () => Promise<unknown>) =>
@@ -480,7 +489,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const failing = holdfast.withLock('a', async () => {
         await sell('ann');
         const inner = await orm.client.transaction();
-        // The type of a query does not tell whether it writes.
+        // A query's declared type doesn't reliably say whether it writes.
         await orm.client.query(INSERT, { type: 'SELECT' }).catch(() => {});
         await inner.rollback();
       });
@@ -494,7 +503,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       builder.raw?.(INSERT) ?? builder.insertInto('sales').values(saleTo('raw')).execute();
     const builderOf = (em: Foreign) => em.getKnex?.() ?? em.getKysely?.() ?? em.getClient();
 
-    it('refuses the exits', () =>
+    it('rejects every attempt to escape the transaction', () =>
       expectRefused(openMikroOrmContext, ({ client: { em }, sales }) => [
         () => em.fork().insert(sales, { ...saleTo('ann') }),
         () => em.fork().transactional((inner) => inner.execute(INSERT)),
@@ -515,7 +524,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   it.each(Object.keys(database.clients))(
-    "an application's storage holds the tx of %s",
+    "the application's own AsyncLocalStorage holds the tx of %s",
     async (name) => {
       const orm = await openOrm<Opened>(database.clients[name]!);
       const context = new AsyncLocalStorage();
@@ -532,8 +541,8 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     },
   );
 
-  describe('opening', () => {
-    /** Changes each result of a method. */
+  describe('opening a guard', () => {
+    /** Wraps a method so that each of its results is modified. */
     function alter(owner: Foreign, method: string, change: (result: Foreign) => unknown): void {
       const original = owner[method];
       owner[method] = function (...args: unknown[]) {
@@ -549,24 +558,24 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it.each<[string, Open<Opened>, (orm: Foreign) => unknown]>([
       [
-        'a manager of TypeORM that uses the pool',
+        'a TypeORM manager that uses the pool',
         openTypeorm,
         alterRunner(({ manager }, source) => toPool(manager, source)),
       ],
       [
-        'a repository of TypeORM that uses the pool',
+        'a TypeORM repository that uses the pool',
         openTypeorm,
         alterRunner(({ manager }, source) =>
           alter(manager, 'withRepository', (repository) => toPool(repository, source)),
         ),
       ],
       [
-        'TypeORM without the depth of its transactions',
+        "a TypeORM that doesn't track transaction depth",
         openTypeorm,
         alterRunner((runner) => delete runner.transactionDepth),
       ],
       [
-        'TypeORM without its way to lend a connection',
+        "a TypeORM that can't lend a connection",
         openTypeorm,
         ({ client }) => Object.assign(client.driver, { obtainMasterConnection: undefined }),
       ],
@@ -582,7 +591,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         ({ options }) => Object.assign(options.context, { setTxInstance() {} }),
       ],
       [
-        'a TransactionHost without an internal',
+        'a TransactionHost that lacks an internal member',
         openNestjsCls,
         ({ options }) => Object.assign(options.context, { runWithTransaction: undefined }),
       ],
@@ -607,7 +616,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
           orm.options = { context: { run, getStore: () => orm.client } };
         },
       ],
-    ])('refuses %s', async (_, open, sabotage) => {
+    ])('rejects %s', async (_, open, sabotage) => {
       const orm = await openOrm(open);
       sabotage(orm);
       await expect(openHoldfast(orm)).rejects.toMatchObject({ code: 'unsupported' });
@@ -635,7 +644,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['ann']);
     });
 
-    it('names the remedy for a wrong context', async () => {
+    it('suggests a fix for an invalid `context` option', async () => {
       const orm: Opened = await openOrm(openTypeorm);
       await expect(openHoldfast(orm, { context: {} })).rejects.toThrow('TransactionHost');
       await expect(openHoldfast(orm, { context: transactional })).rejects.toThrow(
@@ -643,7 +652,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       );
     });
 
-    it('tells the subscribers of TypeORM and MikroORM nothing', async () => {
+    it("doesn't trigger TypeORM or MikroORM subscribers", async () => {
       const heard = vi.fn();
       const subscriber = {
         beforeFlush: heard,

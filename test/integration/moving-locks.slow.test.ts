@@ -143,7 +143,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await (await open()).withLock('a', nothing);
     });
 
-    test('running it again leaves newer values and held locks alone', async () => {
+    test("running the move again doesn't overwrite newer values or held locks", async () => {
       const { url, redisUrl, old, open } = await setUp();
       await old.locks.cell('mode').update(() => 'old');
       await old.close();
@@ -163,7 +163,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
         expect((await run(moveArguments(url, other))).output).toContain('Nothing was copied');
     });
 
-    test('it waits for a running transaction, and can be killed there and run again', async () => {
+    test('the move waits for a running transaction, and can be killed there and run again', async () => {
       const { url, redisUrl, pool, old, open } = await setUp();
       await old.locks.cell('mode').update(() => 'old');
       await old.locks.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
@@ -189,7 +189,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       });
     });
 
-    test('it changes nothing if a token is issued after the copy', async () => {
+    test('the move changes nothing if a token is issued after the copy', async () => {
       const { url, redisUrl, pool, old } = await setUp();
       const leave = await stayInside((stay) => old.withLock('a', stay));
       const moving = start(moveArguments(url, redisUrl));
@@ -202,7 +202,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await old.withFence(grant, nothing);
     });
 
-    test('it finishes a move that began with a plain copy', async () => {
+    test('the command finishes a move that began with a plain copy', async () => {
       const { url, old, open } = await setUp();
       const locks = temporaryDirectory();
       await old.locks.cell('mode').update(() => 'old');
@@ -213,7 +213,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await (await open({ locks })).withLock('a', nothing);
     });
 
-    test("it asks for the schema's owner if the role may only take locks", async () => {
+    test("the move asks for the schema's owner if the role can only take locks", async () => {
       const { url, redisUrl, pool, old } = await setUp();
       await sql('create role app login');
       await pool.query(grantsSql('holdfast', 'app'));
@@ -223,7 +223,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
     });
 
-    test('it rejects the database itself, and a backend with data of its own', async () => {
+    test("the move rejects a target that's the same database or already has data", async () => {
       const { url, old } = await setUp();
       const used = temporaryDirectory();
       await (await startClient(used)).cell('mode').update(() => 'theirs');

@@ -13,7 +13,10 @@ const EXAMPLE = /\/\/ shop\.ts\n(.*?)```/s.exec(
   readFileSync('docs/guides/frameworks.md', 'utf8'),
 )![1]!;
 
-/** The pool closes in the same hook as with `@nestjs/typeorm`. The provider answers only after SIGTERM, and has no keys. */
+/**
+ * A test application. It closes its pool in the same hook as `@nestjs/typeorm` does. Its payment
+ * provider only responds after SIGTERM, and doesn't support idempotency keys.
+ */
 const MAIN = `
   import { once } from 'node:events';
   import { setTimeout as sleep } from 'node:timers/promises';

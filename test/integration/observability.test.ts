@@ -19,7 +19,7 @@ const PAGE = 'docs/reference/metrics.md';
 /** Labels that Prometheus adds to every series. */
 const TARGET_LABELS = new Set(['job', 'instance']);
 
-/** Name of a series → names of its labels. */
+/** Maps each series name to the names of its labels. */
 type Rendered = ReadonlyMap<string, ReadonlySet<string>>;
 
 function rendered(page: string): Rendered {

@@ -23,7 +23,7 @@ const [sets, sale, restart, protection, reclaim] = [...PAGE.matchAll(/```ts\n(.*
   ([, code]) => code!,
 );
 
-/** Runs statements with these variables. Imports are taken from the sources. */
+/** Runs statements with the given variables in scope. Imports resolve to the source files. */
 async function run(program: string, variables: Readonly<Record<string, unknown>>): Promise<void> {
   const imported: Record<string, unknown> = { process: { argv: ['--fill'] }, ...variables };
   const body = program.replace(/^import \{ (.*) \} from '(.*)';$/gm, (_line, names, module) => {
@@ -52,7 +52,7 @@ it('the programs print what the page says', async () => {
 
 const lacking = !installed(...postgresCommands);
 
-it.skipIf(lacking)('the database refuses a share that was taken back', async () => {
+it.skipIf(lacking)('the database rejects a share that was reclaimed', async () => {
   const database = await startPostgres();
   const pool = new pg.Pool({ connectionString: database.url, max: 2 });
   const locks = await holdfast.connect('memory:');

@@ -23,7 +23,7 @@ const PATIENCE_MS = 30_000;
 type Tx = pg.PoolClient;
 type Change = readonly [from: string, to: string];
 
-/** What the blocks declare. A recipe only has its own names. */
+/** The variables that the guide's code blocks declare. Each recipe only defines some of them. */
 interface App extends Recipe {
   readonly reminders: JobHandle<Tx, unknown>;
   readonly webhooks: JobHandle<Tx, unknown>;
@@ -135,7 +135,8 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       await eventually(hasFailed, 'the first attempt to fail', PATIENCE_MS);
       await app.receiveWebhook({ id: '2', accountId: 'a', plan: 'pro' });
       await app.receiveWebhook({ id: '3', accountId: 'b', plan: 'pro' });
-      // Another account doesn't have to wait. In the control, the second event doesn't either.
+      // Another account's event doesn't have to wait. In the control, neither does the second
+      // event.
       await waitForJobs(app, 'completed', change ? 2 : 1);
       await app.pool.query('alter table accounts drop constraint outage');
       await app.receiveWebhook(first);
@@ -206,7 +207,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       expect(await listIndexedBodies()).toEqual(['three', 'four']);
     });
 
-    test('control: without coalesce, it runs for every edit', async () => {
+    test('control: without coalesce, reindexing runs for every edit', async () => {
       expect(await listIndexedBodies(['coalesce: true', 'coalesce: false'])).toHaveLength(4);
     });
   });
@@ -221,7 +222,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       return app;
     }
 
-    test('follows its deadline in both directions, and collapses old resets into one job', async () => {
+    test('follows its deadline whether it moves earlier or later, and collapses old resets into one job', async () => {
       const app = await openCart();
       await transact(app, async (tx) => {
         for (const ms of [0, HOUR_MS, 2 * HOUR_MS]) await app.resetTimer(tx, 'c', inMs(ms));
@@ -255,11 +256,11 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       expect(await countCartsAfterLateReset()).toBe(1);
     });
 
-    test("control: if it doesn't check the deadline, it deletes the cart anyway", async () => {
+    test("control: if the timer doesn't check the deadline, it deletes the cart anyway", async () => {
       expect(await countCartsAfterLateReset(['if (cart.is_due)', 'if (true)'])).toBe(0);
     });
 
-    test('control: without the row lock, it misses that reset', async () => {
+    test('control: without the row lock, the timer misses a reset that commits just after it starts', async () => {
       expect(await countCartsAfterLateReset([' for update', ''])).toBe(0);
     });
 

@@ -49,7 +49,7 @@ describe('the library alone', () => {
     }
   });
 
-  test('it has the console once, and no etcd client or threshold signatures', () => {
+  test('includes only one copy of the console, and no etcd client or threshold signatures', () => {
     const texts = readdirSync(join(project, 'node_modules/holdfast'), {
       recursive: true,
       withFileTypes: true,

@@ -9,7 +9,7 @@ import { listFiles } from '../../scripts/markdown.ts';
 
 const PAGE = readFileSync('docs/guarantees.md', 'utf8');
 
-test('every experiment that the guarantees name exists', () => {
+test('every experiment that the guarantees page cites exists', () => {
   const tables = PAGE.match(/\| Tests \|\n(\|.*\n)+/g)!.join('');
   const lastCells = tables.match(/[^|]+\|$/gm)!.join('');
   const named = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
@@ -17,13 +17,13 @@ test('every experiment that the guarantees name exists', () => {
   expect(named.filter((name) => !names('prove').includes(name!))).toEqual([]);
 });
 
-test('the guarantees have as many exceptions as they say', () => {
+test('the guarantees page states its number of exceptions correctly', () => {
   const length = Number(/(\d+) known exceptions/.exec(PAGE)![1]);
   const numbers = PAGE.match(/^\d+(?=\. )/gm)!.map(Number);
   expect(numbers).toEqual(Array.from({ length }, (_, index) => index + 1));
 });
 
-test('every page that a message or comment names exists', () => {
+test('every page that a message or comment links to exists', () => {
   const named = readdirSync('packages')
     .map((name) => `packages/${name}/src`)
     .flatMap(listFiles)

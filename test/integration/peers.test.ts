@@ -22,7 +22,10 @@ function writePackage(project: string, manifest: { name: string; version: string
   writeFileSync(join(folder, 'index.js'), '');
 }
 
-/** Evaluates expressions beside empty peers of one version. Returns the error of each, or `ok`. */
+/**
+ * Evaluates expressions in a project whose peer dependencies are empty packages of the given
+ * version. Returns each expression's error, or `ok`.
+ */
 function runBeside(version: string, calls: readonly string[], format: 'cjs' | 'esm'): string[] {
   const project = temporaryDirectory();
   for (const name of PEERS) writePackage(project, { name, version });
@@ -46,7 +49,7 @@ function runBeside(version: string, calls: readonly string[], format: 'cjs' | 'e
 }
 
 test.for(['0.0.1', '99.0.0-beta.1'])(
-  'npm accepts our packages beside peers of version %s',
+  'npm installs our packages alongside peer dependencies at version %s',
   (version) => {
     const project = temporaryDirectory();
     const manifests = [
@@ -65,7 +68,7 @@ test.for(['0.0.1', '99.0.0-beta.1'])(
   },
 );
 
-test('a call that needs an old peer says what to install', () => {
+test('a call whose peer dependency is too old says what to install', () => {
   const uses = [
     ['pg', 'index', `connect('postgres://')`],
     ['pg', 'index', 'connect({ totalCount: 0 })'],
@@ -100,7 +103,7 @@ test.for([
   expect(runBeside(version, [check('pg')], 'esm')[0]).toMatch(isAccepted ? /^ok$/ : /^unsupported/);
 });
 
-test('each peer has an oldest version, which the reference names', () => {
+test('the reference lists the minimum version of each peer dependency', () => {
   const listed = runBeside('0.0.1', PEERS.map(check), 'esm').map((text) =>
     text.replace(/.*"(.+)@\^(.+)"$/, '- `$1` $2'),
   );

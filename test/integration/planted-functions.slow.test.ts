@@ -151,7 +151,7 @@ describe.skipIf(!installed(...postgresCommands))(
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });
 
-      // A handoff uses the short path, notifications, and the general path.
+      // A handoff exercises the fast path, notifications, and the general path.
       const first = await locks.acquire('seats/1');
       await holdfast.withFence(first, (tx) => tx.query('insert into seats values (1)'));
       const waiting = locks.acquire('seats/1');
@@ -253,7 +253,7 @@ describe.skipIf(!installed(...postgresCommands))(
       );
       onTestFinished(() => tool.end());
       await tool.on('error', () => {}).connect();
-      // The successor ends the first migrator's connection, and looks for invalid indexes.
+      // The successor terminates the first migrator's connection, and looks for invalid indexes.
       const successor = { token: 2, sessionId: 'b', backendId: 'locks' };
       expect(await withConnection(database, ({ client }) => takeOver(client, successor))).toBe(
         true,

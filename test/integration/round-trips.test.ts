@@ -40,7 +40,7 @@ afterAll(async () => {
   for (const close of closing) await close();
 });
 
-/** Returns the median, because a renewal may fall into any call. */
+/** Returns the median, because a renewal can happen during any call. */
 async function countRoundTrips({ open }: Side): Promise<number> {
   const readCounter = () => proxies.reduce((sum, { roundTrips }) => sum + roundTrips, 0);
   const run = await open({

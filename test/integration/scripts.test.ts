@@ -9,7 +9,7 @@ import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
 import { closingLine, failureLines, skipLines, tally } from '../../scripts/tally.mjs';
 
 describe('arguments', () => {
-  test('bare words are words, an option takes the next bare word as its value', () => {
+  test('separates positional arguments from options, and gives an option the next word as its value', () => {
     expect(parseArguments(['paused-holder', '--guard', 'redis', '--seed=7'])).toEqual({
       words: ['paused-holder'],
       options: { guard: 'redis', seed: '7' },
@@ -23,7 +23,7 @@ describe('arguments', () => {
     });
   });
 
-  test('an option at the end or before another option is on', () => {
+  test('an option without a value is true', () => {
     expect(parseArguments(['--fast', '--slow']).options).toEqual({ fast: true, slow: true });
   });
 
@@ -35,17 +35,17 @@ describe('arguments', () => {
 });
 
 describe('packages', () => {
-  test('a command on the path is found, an invented one is not', () => {
+  test("finds a command on the PATH, but not one that doesn't exist", () => {
     expect(existsSync(locate('node') ?? '')).toBe(true);
     expect(locate('holdfast-no-such-command')).toBeUndefined();
   });
 
-  test('a path is looked for as it stands', () => {
+  test('looks up an absolute path directly', () => {
     expect(locate(process.execPath)).toBe(process.execPath);
     expect(locate('/no/such/path')).toBeUndefined();
   });
 
-  test('a test that uses a withheld program fails, although the program is installed', () => {
+  test("a test that uses a program listed in HOLDFAST_TEST_WITHOUT fails, even if it's installed", () => {
     expect(installed('node')).toBe(true);
     vi.stubEnv('HOLDFAST_TEST_WITHOUT', 'etcd,node');
     onTestFinished(() => void vi.unstubAllEnvs());
@@ -63,7 +63,7 @@ describe('packages', () => {
   });
 });
 
-describe('the closing line', () => {
+describe('the summary line', () => {
   const report = (over: object): object => ({
     numPassedTests: 3,
     numFailedTests: 0,
@@ -97,7 +97,7 @@ describe('the closing line', () => {
     expect(failureLines(failed)).toEqual(['failed: a.test.ts › x holds', '  no']);
   });
 
-  test('follows lines on what has not run, which name only packages that are missing', () => {
+  test('comes after notes about skipped tests, which only name packages that are missing', () => {
     const run = { skipped: 0, isQuick: false, lacking: [] };
     expect(skipLines(run)).toEqual([]);
     expect(skipLines({ ...run, isQuick: true })).toEqual([expect.stringContaining('-- --all')]);
@@ -105,13 +105,13 @@ describe('the closing line', () => {
     expect(skipLines({ ...run, skipped: 2, lacking: ['nginx'] })[1]).toMatch('installed: nginx.');
   });
 
-  test('an error outside every test, a stopped run and a missing report are failures', () => {
+  test('counts an error outside any test, an interrupted run, and a missing report as failures', () => {
     expect(tally(report({}), 1).failed).toBe(1);
     expect(tally(report({}), undefined).failed).toBe(1);
     expect(tally(null, 0)).toEqual({ passed: 0, failed: 1, skipped: 0 });
   });
 
-  test('checks are counted with the tests', () => {
+  test('includes the other checks in the test counts', () => {
     expect(tally(report({}), 0, { passed: 5, failed: 1 })).toEqual({
       passed: 8,
       failed: 1,
@@ -125,13 +125,13 @@ const programs = (Object.keys(KINDS) as Kind[]).flatMap((kind) =>
 );
 
 describe('programs', () => {
-  test('a word names one experiment or one group', () => {
+  test('each experiment and group has a unique name', () => {
     const groups = new Set(findEntries('prove').map(({ group }) => group));
     const words = [...names('prove'), ...groups];
     expect(words).toEqual([...new Set(words)]);
   });
 
-  test.each(programs)('%s %s loads, says what it is about and can be run', async (kind, name) => {
+  test.each(programs)('%s %s loads, has a description, and can be run', async (kind, name) => {
     const program = await load(kind, name);
     expect(program.about).toMatch(/^.{10,100}$/);
     expect(program.run).toBeTypeOf('function');
@@ -141,7 +141,7 @@ describe('programs', () => {
   });
 });
 
-test('a missed target does not fail --all, but a failure, a crash and a hang do', async () => {
+test("a missed target doesn't fail --all, but a failure, a crash, or a hang does", async () => {
   const log = vi.spyOn(console, 'log').mockImplementation(() => {});
   onTestFinished(() => log.mockRestore());
   const run = (programs: object, limitMs?: number): Promise<boolean> =>

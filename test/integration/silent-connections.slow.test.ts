@@ -78,17 +78,18 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   async function open(client: string, word: string) {
-    // Only a client that reveals its settings lets the guard ask beside a full pool.
+    // The guard can only open an extra connection next to a full pool if the client exposes its
+    // connection settings.
     const poolSize = database.needsPool.test(client) ? 3 : 1;
     const router = await startRouter(server.url, word);
     const orm = await database.clients[client]!(router.url, poolSize);
     cleanUps.push(router.close, () => orm.close().catch(() => {}));
-    // The default limit would only make each case take longer.
+    // The default timeout would only make each case take longer.
     return { orm, holdfast: await database.guard(orm.client, { locks, idleTimeout: '3s' }) };
   }
 
   describe.concurrent.each(Object.keys(database.clients))('with %s', (client) => {
-    it('a statement on a silent connection fails and frees the lock, but a slow one does not', async ({
+    it("a statement on a dead connection fails and frees the lock, but a slow statement doesn't", async ({
       expect,
     }) => {
       const { orm, holdfast } = await open(client, 'swallowed');
@@ -101,7 +102,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   if (database.name !== 'PostgreSQL') return;
-  it.concurrent('work that sends nothing is told of a silent connection', async ({ expect }) => {
+  it.concurrent('an idle callback is aborted when its connection stops responding', async ({
+    expect,
+  }) => {
     const { holdfast } = await open('pg', 'keeps this transaction alive');
     const told = holdfast.withLock('told', (_, { signal }) => once(signal, 'abort'));
     await expect(told).rejects.toMatchObject({ code: 'unavailable' });

@@ -13,13 +13,13 @@ const REPORT = readFileSync('test/holdfast.api.md', 'utf8');
 const stable = listEntryPoints().filter(({ isStable }) => isStable);
 const experimental = listEntryPoints().filter(({ isStable }) => !isStable);
 
-/** The declarations that an entry point exports, by their names in the report. */
+/** Returns the names of an entry point's exports, as they appear in the API report. */
 function listExports({ name }: { name: string }): string[] {
   const namespace = new RegExp(`namespace ${name.replace(/\W/g, '_')} \\{\\s+export \\{([^}]*)`);
   return namespace.exec(REPORT)![1]!.match(/(?<=^ +)\w+/gm)!;
 }
 
-/** The declarations without the tag `@beta`. They include those that only occur in a signature. */
+/** The declarations that aren't tagged `@beta`, including those that only appear in a signature. */
 const untagged = new Set(REPORT.match(/(?<=^\/\/ @public.*\n(?:abstract )?\w+ )\w+/gm));
 
 test('the stable interface is small', () => {
@@ -33,7 +33,7 @@ test.each(experimental)('each name that only $name exports is tagged @beta', (en
   expect(own.filter((name) => untagged.has(name))).toEqual([]);
 });
 
-test('code that uses an experimental entry point or method is in a page or section that says so', () => {
+test("docs that use an experimental entry point or method say that it's experimental", () => {
   const methods = ['LockClient', 'Grant', 'Holdfast'].flatMap((type) => {
     const [members] = new RegExp(`^\\w+ ${type}\\b.*?^\\}`, 'ms').exec(REPORT)!;
     return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g) ?? [];

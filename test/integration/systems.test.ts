@@ -56,7 +56,10 @@ const listCommands = (text: string): string[] =>
   findBlocks(text).flatMap(({ code }) => code.trim().split('\n'));
 const COMMANDS = [...new Set(listCommands(PAGE))];
 
-/** The sections that start with a label. One without its own command uses that of its chapter's introduction. */
+/**
+ * The sections that start with a label. A section without its own command uses the one in its
+ * chapter's introduction.
+ */
 const ENTRIES = PAGE.split(/^(?=## )/m).flatMap((chapter) => {
   const sections = chapter.split(/^(?=### )/m);
   return sections.flatMap((text) => {

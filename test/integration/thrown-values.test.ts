@@ -38,7 +38,7 @@ test.each(Object.entries({ errorMessage, describeError }))(
   (_, describe) => forAnyValue((value) => expect(typeof describe(value)).toBe('string')),
 );
 
-test('any value is described in text that every database can store', async () => {
+test('any thrown value is described by a string that every database can store', async () => {
   const check = (value: unknown): void => {
     const { error, error_detail } = describeFailure(value);
     expectStorable(error, 300);

@@ -12,7 +12,10 @@ import { temporaryDirectory } from '#support/directory.ts';
 import { bundled } from '../../scripts/bundled.ts';
 
 const MAIN = 'packages/holdfast/src/cli/main.ts';
-/** No symbolic links, no replacement of an open file, and opening without sharing. The rules hold within one process. */
+/**
+ * Emulates Windows file rules within one process: there are no symbolic links, open files can't be
+ * replaced, and files can be opened exclusively.
+ */
 const RULES = `
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
@@ -36,7 +39,10 @@ function node(cwd: string, ...args: string[]) {
   });
 }
 
-/** Runs statements that have `locks`, and `open` for a guard of the folder `data`. */
+/**
+ * Runs statements with `locks` in scope, along with an `open` function that guards the `data`
+ * folder.
+ */
 function runWithGuard(folder: string, statements: string): void {
   const program = `
     import assert from 'node:assert';
@@ -51,7 +57,7 @@ function runWithGuard(folder: string, statements: string): void {
   });
 }
 
-test('two guards share a folder without symbolic links, and replace the marks that both have open', () => {
+test('two guards can share a folder without symbolic links, and can replace a mark file that both have open', () => {
   const folder = temporaryDirectory();
   runWithGuard(
     folder,
@@ -66,7 +72,7 @@ test('two guards share a folder without symbolic links, and replace the marks th
   expect(readFileSync(join(folder, 'data', 'l'.repeat(250)))).toHaveLength(200);
 }, 90_000);
 
-test('names that Windows may take for another file are refused', () => {
+test('rejects names that Windows could resolve to a different file', () => {
   runWithGuard(
     temporaryDirectory(),
     `await (await open()).withLock('data', async (dir) => {
@@ -101,7 +107,7 @@ test('the supervisor finds npm.cmd, and starts it in cmd.exe', async () => {
   expect(await output).toBe(`/d /e:on /v:off /s /c ""${folder}/npm.cmd" run "a b""\n`);
 }, 90_000);
 
-test('an argument that a batch file might run is refused before the backend opens', () => {
+test('rejects an argument that a batch file might execute before it opens the backend', () => {
   const folder = temporaryDirectory();
   writeFileSync(join(folder, 'job.cmd'), '');
   const { status, stderr } = node(

@@ -19,7 +19,10 @@ import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
 vi.setConfig({ testTimeout: 180_000 });
 
 const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') ?? false;
-/** A terminal with non-blocking reads, as pyserial leaves it. It echoes a request between control characters. */
+/**
+ * Emulates a serial port with non-blocking reads, which is how pyserial leaves one. It echoes each
+ * request between control characters.
+ */
 const SERIAL_DEVICE = `
 import os, pty, subprocess, time
 device, port = pty.openpty()
@@ -86,7 +89,7 @@ function follow(child: ChildProcessByStdio<null, Readable, Readable>): Started {
 const data = (): string => `file:${join(directory, 'data')}`;
 
 test.each(['--help', '-h'])(
-  'a command with %s shows how to use it, and does not run',
+  'a command with %s prints its usage instead of running',
   async (flag) => {
     const { code, out } = await start('api', flag).done;
     expect(code).toBe(0);
@@ -98,7 +101,7 @@ test.each(['--version', '-v'])('%s prints the version of the package', async (fl
   expect(await start(flag).done).toEqual({ code: 0, out: `${VERSION}\n` });
 });
 
-test('without arguments it shows the commands', async () => {
+test('running without arguments lists the commands', async () => {
   const { code, out } = await start().done;
   expect(code).toBe(0);
   expect(out).toMatch(/Stable commands:\n {2}run .*Experimental commands.*\n {2}kv /s);
@@ -161,7 +164,7 @@ describe('holdfast guard', () => {
     service.closeAllConnections();
   });
 
-  test('in front of a service, ends at a signal while clients read event streams', async () => {
+  test('in front of a service, exits on a signal while clients are reading event streams', async () => {
     const service = createServer((_request, response) => response.write('event'));
     await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve));
     const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
@@ -210,7 +213,7 @@ describe('holdfast guard', () => {
     device.close();
   });
 
-  test.skipIf(!hasIPv6)('before a service: it listens on an IPv6 address', async () => {
+  test.skipIf(!hasIPv6)('in front of a service, listens on an IPv6 address', async () => {
     const places = ['--upstream', 'http://[::1]:1', '--marks', join(directory, 'm')];
     const guard = start('guard', 'http', ...places, '--listen', '[::1]:0');
     const [, where] = await guard.said(/guarding on (\[::1\]:\d+)/);
@@ -219,7 +222,7 @@ describe('holdfast guard', () => {
     expect((await guard.done).code).toBe(0);
   });
 
-  test.skipIf(process.platform === 'win32')('it ends if its port is in use', async () => {
+  test.skipIf(process.platform === 'win32')('exits if its port is in use', async () => {
     await using busy = createTcpServer().listen(0, '127.0.0.1');
     await once(busy, 'listening');
     const address = `127.0.0.1:${(busy.address() as AddressInfo).port}`;
@@ -235,7 +238,7 @@ describe('holdfast guard', () => {
   });
 
   test.skipIf(spawnSync('python3', ['-c', 'import pty']).status !== 0)(
-    'before a serial port: bytes pass unchanged, and it ends when the port is unplugged',
+    'in front of a serial port, passes bytes unchanged and exits when the port is unplugged',
     async () => {
       const terminal = follow(
         spawn('python3', ['-uc', SERIAL_DEVICE], { stdio: ['ignore', 'pipe', 'pipe'] }),
@@ -259,7 +262,7 @@ describe('holdfast guard', () => {
   );
 
   test.skipIf(!existsSync('/dev/full'))(
-    'before a device: a write that fails is not confirmed',
+    "in front of a device, doesn't confirm a write that fails",
     async () => {
       const guard = start(
         'guard',
@@ -282,7 +285,7 @@ describe('holdfast guard', () => {
     },
   );
 
-  test('before a device: it ends when the device closes', async () => {
+  test('in front of a device, exits when the device closes', async () => {
     const device = createTcpServer((socket) => socket.end());
     await new Promise<void>((resolve) => device.listen(0, '127.0.0.1', resolve));
     const place = `tcp:127.0.0.1:${(device.address() as AddressInfo).port}`;
@@ -307,7 +310,7 @@ describe('holdfast guard', () => {
   );
 });
 
-test('a missing store is neither copied nor created', async () => {
+test('copying a missing store fails without creating it', async () => {
   const missing = join(directory, 'lvie');
   const copied = await start('store', 'copy', missing, data()).done;
   expect(copied).toMatchObject({ code: 69, out: expect.stringContaining('There is no store at') });
@@ -316,7 +319,7 @@ test('a missing store is neither copied nor created', async () => {
   expect(existsSync(missing)).toBe(false);
 });
 
-test('an unknown command is refused, help lists the commands', async () => {
+test('rejects an unknown command, and lists the commands in its help', async () => {
   expect((await start('bogus').done).code).toBe(64);
   expect((await start('--help').done).out).toMatch(
     /Stable commands:\n {2}run .*Experimental commands.*\n {2}kv /s,

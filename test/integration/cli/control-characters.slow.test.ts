@@ -9,7 +9,10 @@ import { MAIN } from '#support/cli.ts';
 import { openTestStore } from '#support/commands.ts';
 import { runOnce } from '#support/schedules.ts';
 
-/** C0, DEL, C1, the separators of lines and paragraphs, and an override and an isolate of direction. */
+/**
+ * A hostile name with C0 and C1 controls, DEL, line and paragraph separators, and bidirectional
+ * overrides and isolates.
+ */
 const NAME = 'a\x1b[2J\r\x07\x7f\x9b\u2028\u2029\u202e\u2066\nforged';
 const CONTROLS = /[^\P{Cc}\n\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]|^forged/mu;
 

@@ -55,7 +55,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
     expect((await run('lock', 'who', 'deploy')).code).toBe(EXIT.free);
   });
 
-  test('ls finds a lock behind a thousand other keys, and break releases it', async () => {
+  test('ls finds a lock among a thousand other keys, and break releases it', async () => {
     const { run, locks } = await openEtcd();
     for (let batch = 0; batch < 20; batch++) {
       await locks.transact((transaction) => {
@@ -80,7 +80,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
     expect(JSON.parse(adopted.out).above).toBeGreaterThanOrEqual(AHEAD);
   });
 
-  test('copy carries records, holders, and tokens to etcd, to another etcd, and back', async () => {
+  test('copy transfers records, holders, and tokens to etcd, to another etcd, and back', async () => {
     const source = await openTestStore();
     const ann = await source.connectAs('ann');
     await ann.transact((transaction) => transaction.put('config', 'kept'));

@@ -52,7 +52,7 @@ const RARELY = '0 2 29 2 *';
 const LONG_AGO = `'2020-01-01'`;
 const MOUNT = { path: '/', authorize: () => true };
 const POST = { method: 'POST' };
-// With the defaults, the tests would only wait longer for the same failures and doubts.
+// With the default retries and timeout, jobs would only take longer to fail or end up in doubt.
 const NO_RETRIES = { retries: 0 };
 const SOON_IN_DOUBT = { timeout: '3s' };
 const HOSTILE = '\u001b[2J\u009b1m\u202e\r';
@@ -60,7 +60,10 @@ const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
 const poll = <T>(read: () => T) => expect.poll(read, { timeout: 60_000, interval: 200 });
 const fail = (): Promise<never> => Promise.reject(new Error(`no paper${HOSTILE}`));
 
-/** The store would install MySQL, which takes minutes. */
+/**
+ * Starts MariaDB directly, because the shared store helper would install MySQL, which takes
+ * minutes.
+ */
 async function startMariaDb(): Promise<string> {
   const server = await startMysql();
   onTestFinished(() => server.stop());
@@ -72,7 +75,7 @@ async function openNodeSqlite(path: string) {
   return sqliteNotes(() => connect(path));
 }
 
-/** No guard has a backend, unless a test gives it one. */
+/** Starts a database whose guards have no lock backend unless a test provides one. */
 async function startDatabase(name: StoreName) {
   const store = await STORES[name]();
   const cleanup = (end: () => unknown): void => onTestFinished(async () => void (await end()));
@@ -91,7 +94,10 @@ async function startDatabase(name: StoreName) {
     cleanup(() => holdfast.close());
     return holdfast;
   };
-  /** Checks that doctor, console and metrics have exactly these findings. Returns the text of the doctor. */
+  /**
+   * Checks that doctor, the console, and the metrics report exactly these findings. Returns
+   * doctor's output.
+   */
   const expectFindings = async (
     holdfast: Guard,
     kinds: readonly FindingKind[],
@@ -156,7 +162,10 @@ function reach(holdfast: Guard, name: string, counts: JobCounts): Promise<void> 
   ).toEqual(counts);
 }
 
-/** Bills ada. The provider charges bob, but its response is lost. The invoices of cy and di cannot be stored until `fix`. */
+/**
+ * Runs a billing job with mixed results. It bills ada normally. The provider charges bob, but its
+ * response is lost. The invoices for cy and di can't be stored until `fix` is called.
+ */
 async function failBilling(holdfast: Guard) {
   const charges: string[] = [];
   let isBroken = true;
@@ -195,7 +204,7 @@ test.for(Object.keys(STORES) as StoreName[])(
   async (name, { skip }) => {
     skip(!installed(...NEEDS[name]), `needs ${NEEDS[name].join(', ')}`);
     const { run, openHoldfast, expectFindings } = await startDatabase(name);
-    // Each command would find any table that an earlier one has created.
+    // If any of these commands created the tables, the next one would find them and succeed.
     for (const line of ['doctor', 'cron ls', 'console', 'jobs', 'effects']) {
       const { code, out, said } = await run(line);
       expect([code, out + said]).toEqual([
@@ -263,7 +272,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     return { ...database, holdfast: await database.openHoldfast() };
   }
 
-  test('with only DATABASE_URL, diagnostics read that database, and create no backend', async () => {
+  test('with only DATABASE_URL set, diagnostics read that database without creating a backend', async () => {
     const { url, holdfast: db } = await start();
     const home = temporaryDirectory();
     setEnv('XDG_STATE_HOME', home);
@@ -301,7 +310,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, '--url'));
   });
 
-  test('a run resumes a failed run, which then counts as a success everywhere', async () => {
+  test('`cron run` resumes a failed run, which is then shown as successful everywhere', async () => {
     const { holdfast, run, expectFindings } = await start();
     const admin = holdfast.console({ ...MOUNT, allowActions: true });
     const runs: string[] = [];
@@ -329,7 +338,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(() => new Set(runs).size).toBe(2);
   });
 
-  test('doctor suggests no retry of a failed run that a later success has overtaken', async () => {
+  test("doctor doesn't suggest retrying a failed run if a later run has succeeded", async () => {
     const { url, holdfast, expectFindings } = await start();
     let isBroken = true;
     const sync = holdfast.schedule('sync', RARELY, () => isBroken && fail(), NO_RETRIES);
@@ -343,7 +352,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await expectFindings(holdfast, ['failed-job'])).not.toContain('jobs retry');
   });
 
-  test('work with atMostOnce begins again only after a confirmation for that job', async () => {
+  test('an atMostOnce job only restarts after an operator confirms that specific job', async () => {
     const { holdfast, run } = await start();
     const work = vi.fn(fail);
     await expect(
@@ -373,7 +382,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(() => work.mock.calls.length).toBe(2);
   });
 
-  test('a decision is refused if a response has come since its command was printed', async () => {
+  test('resolving an effect fails if a response has arrived since the command was printed', async () => {
     const { holdfast, run, expectFindings } = await start();
     const response = Promise.withResolvers<string>();
     for (const id of ['pay', 'mail'])
@@ -404,7 +413,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await run('effects show mail')).out).toContain(SECRET);
   });
 
-  test("a replica awaiting a job and an identical late response don't need manual intervention", async () => {
+  test("neither a replica that's awaiting a job nor an identical late response needs manual intervention", async () => {
     const { holdfast, openHoldfast, expectFindings } = await start();
     const [late, end] = [Promise.withResolvers<string>(), Promise.withResolvers<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
@@ -418,7 +427,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       one.defineJob('import', () => end.promise).enqueueAndWait(undefined, { id: 'a' }),
     );
     await reach(holdfast, 'import', { running: 1 });
-    // Without a lock, no wait can become a long one.
+    // This database has no lock backend, so there are no lock waits to report.
     expect(await expectFindings(holdfast, [])).toContain("doesn't store locks");
     end.resolve();
     await Promise.all(runs);
@@ -549,7 +558,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await reach(holdfast, 'remind', {});
   });
 
-  test('a snoozed run of a schedule shows when it resumes, and its delayed jobs leave nothing to resume', async () => {
+  test('a snoozed run shows when it will resume, and counts as finished even if it enqueued delayed jobs', async () => {
     const { holdfast, run, expectFindings } = await start();
     const reminders = holdfast.defineJob('remind');
     holdfast.defineJob(
@@ -699,7 +708,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
   });
 
-  test('a cancellation that erases a payload needs --erase-payload, and suggests no retry', async () => {
+  test("a cancellation that would erase a payload requires --erase-payload, and doesn't suggest a retry", async () => {
     const { holdfast, run } = await start();
     const resets = holdfast.defineJob('reset', (_: string) => fail(), {
       ...NO_RETRIES,
@@ -767,7 +776,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await run('effects show charge')).out).toContain("you don't have to decide yet");
   });
 
-  test('jobs that wait for the same effect are one finding, and an in-doubt job without one is reported', async () => {
+  test('jobs that are blocked on the same effect are one finding, and an in-doubt job without an effect is reported too', async () => {
     const { url, holdfast, expectFindings } = await start();
     const orders = holdfast.defineJob('order', (_, job) => job.effect('pay', fail));
     for (const id of ['a', 'b'])
@@ -789,7 +798,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       );
   });
 
-  test('100,000 failed jobs are one finding, can be paged through, and are retried at once', async () => {
+  test('100,000 failed jobs are one finding, and can be paged through and retried in bulk', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
     await copyRow(url, 'jobs', `'state', 'failed', 'at_most_once', false`)(100_000);
@@ -824,7 +833,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       );
   }
 
-  test('the schedules of both stores are shown, and removing a name in both needs a choice', async () => {
+  test("shows the schedules in both stores, and requires --store to remove a name that's in both", async () => {
     const { holdfast, run } = await start();
     await holdfast.schedule('billing', RARELY, () => {}).triggerAndWait({ extra: true });
     await runOnce(holdfast.locks, 'billing');
@@ -836,7 +845,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await poll(() => scrape(holdfast)).toMatch(
       /store="backend",state="waiting"} 1.*store="database",state="paused"} 1/s,
     );
-    // The database can be repaired while the backend cannot be read.
+    // An operator can fix a schedule in the database even when the lock backend can't be read.
     await run(`cron resume billing --url ${temporaryDirectory()}/missing`);
     expect(JSON.parse((await ask(holdfast.console(MOUNT), 'schedules')).text)).toMatchObject({
       schedules: [{ state: 'waiting' }],
@@ -917,7 +926,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast.jobs.get('invoice', 'cy')).toMatchObject({ state: 'cancelled' });
   });
 
-  test('the metrics add up several guards, and count one that cannot be read', async () => {
+  test("the metrics sum several guards, and count the guards that can't be read", async () => {
     const { holdfast, openHoldfast } = await start();
     const other = await openHoldfast({ namespace: 'shop/' });
     for (const one of [holdfast, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
@@ -928,7 +937,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 });
 
-test('a wrong database is a fault, is reported without its password, and is not created', async () => {
+test("a wrong database is reported as a fault without its password, and isn't created", async () => {
   const folder = temporaryDirectory();
   expect(await holdfast(`jobs --database sqlite:${folder}/a.db`)).toEqual(
     failed(EXIT.unavailable, "file doesn't exist"),

@@ -15,7 +15,7 @@ import { command as verify } from '../../../packages/holdfast/src/cli/store/veri
 const AHEAD = 2 ** 47;
 const NAME = '5f0c93b1a4e7d260';
 
-test('a backup of a directory in use is restored above the token of --above', async () => {
+test("a live directory's backup can be restored with tokens above --above", async () => {
   const home = temporaryDirectory();
   const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
   const backend = await member(store);
@@ -48,7 +48,7 @@ test('a backup of etcd is rejected with the command to use instead', async () =>
   expect(await runCommand(backup, args)).toEqual(failed(EXIT.usage, 'etcdctl snapshot save'));
 });
 
-test('copy writes into a store with records only with --into-non-empty', async () => {
+test('copy only writes into a non-empty store with --into-non-empty', async () => {
   const paths = [temporaryDirectory(), temporaryDirectory()] as const;
   const [from, to] = [await member(paths[0]), await member(paths[1])];
   await put(from, 'a');
@@ -60,7 +60,7 @@ test('copy writes into a store with records only with --into-non-empty', async (
   expect([...(await versions(to)).keys()]).toEqual(['a', 'b']);
 });
 
-test('verify of a file names the command for proofs', async () => {
+test('verifying a file suggests `holdfast witness verify` instead', async () => {
   const proof = join(temporaryDirectory(), 'proof');
   writeFileSync(proof, '');
   expect(await runCommand(verify, [proof])).toEqual(failed(EXIT.usage, 'holdfast witness verify'));
@@ -75,6 +75,6 @@ test.each([
   ["Missing required argument 'to'", copy, ['./no-store']],
   ['Too many arguments', copy, ['./no-store', './no-other', 'more']],
   ["Missing required argument 'directory'", restore, ['./no-file']],
-])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+])('invalid arguments fail with the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));
 });

@@ -25,7 +25,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
   (locks) => {
     const shop = useShop(locks);
 
-    test('callers take turns, and lose no update', async () => {
+    test('callers take turns without losing updates', async () => {
       const { holdfast, sell } = await shop.open();
       const append = async () => await sell(String((await shop.sales()).length));
       const expected = Array.from({ length: 20 }, (_, at) => String(at));
@@ -33,7 +33,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(expected);
     });
 
-    test('a wrong signal and a mistyped option are refused', async () => {
+    test('rejects an invalid signal and a mistyped option', async () => {
       const { holdfast } = await shop.open();
       for (const options of [{ signal: new AbortController() }, { timeout: '5s' }])
         expect(await outcomeOf(holdfast.follow(shop.seat, () => {}, options as never))).toBe(
@@ -46,7 +46,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect((await shop.open()).pool.query).toBe(query);
     });
 
-    test.each([0, 1_000])('it takes %i names', async (length) => {
+    test.each([0, 1_000])('accepts a list of %i locks', async (length) => {
       const { holdfast, sell } = await shop.open();
       await holdfast.follow(
         Array.from({ length }, (_, at) => `${shop.seat}/${at}`),
@@ -55,7 +55,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['ann']);
     });
 
-    test('the call fails although the work swallows a refusal, and the refusal is reported once', async () => {
+    test('the call fails even if the callback swallows a rejection, which is reported once', async () => {
       const refusals: string[] = [];
       const { holdfast, sell } = await shop.open({
         onReject: ({ resource }) => refusals.push(resource),
@@ -65,7 +65,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect([refusals, await shop.sales()]).toEqual([[shop.seat], []]);
     });
 
-    test('a successor ends the open transaction of a holder that knows nothing', async () => {
+    test("a successor terminates the open transaction of a holder that hasn't noticed it lost the lock", async () => {
       const { holdfast, pool, sell } = await shop.open();
       const late = shop.followUnaware(holdfast, (replace) =>
         transact(pool, (tx) => sell('old', tx).then(replace)),
@@ -74,7 +74,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('a received grant fails as stale even if the callback swallows the failed commit', async () => {
+    test('a serialized grant fails as stale even if the callback swallows the failed commit', async () => {
       const refusals: string[] = [];
       const { holdfast, pool, sell } = await shop.open({
         onReject: ({ resource }) => refusals.push(resource),
@@ -115,7 +115,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('losing an idle connection after its commit leaves the call alone', async () => {
+    test("losing an idle connection after its commit doesn't fail the call", async () => {
       const { holdfast, pool, sell } = await shop.open();
       await holdfast.follow(shop.seat, async () => {
         const { rows } = await transact(pool, (tx) =>
@@ -129,7 +129,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['ann', 'bob']);
     });
 
-    test('a replaced holder fails as stale even if it swallows the error from starting a job', async () => {
+    test('a replaced holder fails as stale even if it swallows the error from enqueuing a job', async () => {
       const { holdfast } = await shop.open();
       const jobs = holdfast.defineJob(shop.seat, () => {});
       const late = shop.followReplaced(holdfast, () =>
@@ -139,7 +139,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await holdfast.jobs.get(shop.seat, '1')).toBeUndefined();
     });
 
-    test('a loss aborts the signal, whose listeners cannot write', async () => {
+    test("losing the lock aborts the signal, and the signal's listeners can't write", async () => {
       const { holdfast, sell } = await shop.open();
       const written = Promise.withResolvers<string>();
       const leave = await stayInside((stay) =>
@@ -155,7 +155,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await expect(leave()).rejects.toMatchObject({ code: 'lock-lost', outcome: 'unknown' });
     });
 
-    test("the caller's signal asks the work to end, and lets it tidy up", async () => {
+    test("the caller's signal asks the callback to stop, but still lets it write to clean up", async () => {
       const { holdfast, sell } = await shop.open();
       const request = new AbortController();
       const work = ({ signal }: { signal: AbortSignal }) => {
@@ -171,7 +171,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['aborted: true']);
     });
 
-    test('after the time limit, the lock is free, and the work cannot write', async () => {
+    test("after the timeout, the lock is free and the callback can't write", async () => {
       const { holdfast, sell } = await shop.open();
       const written = Promise.withResolvers<string>();
       const work = ({ signal }: { signal: AbortSignal }) =>
@@ -182,7 +182,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await holdfast.follow(shop.seat, () => {}, { waitTimeout: '10s' });
     });
 
-    test('an open transaction of failed work cannot commit, and a warning names the remedy', async () => {
+    test("a failed callback's open transaction can't commit, and a warning suggests the fix", async () => {
       const { holdfast, pool, sell } = await shop.open();
       let commit!: () => Promise<void>;
       const failed = holdfast.follow(shop.seat, async () => {
@@ -197,7 +197,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       ]);
     });
 
-    test('after close, interrupted work stays refused, and other code is left alone', async () => {
+    test("after close, an interrupted callback still can't write, but other code can", async () => {
       const { holdfast, sell } = await shop.open();
       const leave = await stayInside((stay) =>
         holdfast.follow(shop.seat, () => stay().then(() => sell('old'))),
@@ -212,7 +212,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['innocent']);
     });
 
-    test('a drain lets the work finish', async () => {
+    test('a drain lets the callback finish', async () => {
       const { holdfast, sell } = await shop.open();
       const leave = await stayInside((stay) =>
         holdfast.follow(shop.seat, () => stay().then(() => sell('ann'))),
@@ -221,7 +221,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['ann']);
     });
 
-    test('the release does not overtake a write that successful work has sent, but not awaited', async () => {
+    test("the lock isn't released ahead of a write that the callback sent but didn't await", async () => {
       const { holdfast, pool, sell } = await shop.open();
       const client = await pool.connect();
       onTestFinished(() => client.release());
@@ -234,7 +234,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await write).toBe('ok');
     });
 
-    test('the holder uses its grant again while a transaction of its work is open', async () => {
+    test('a holder can use its grant again while its callback has a transaction open', async () => {
       const { holdfast, pool, sell } = await shop.open();
       const old = await shop.locks.withLock(shop.seat, String);
       await using grant = await shop.locks.acquire(shop.seat);
@@ -243,7 +243,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
           await sell('own', tx);
           await holdfast.withFence(grant, (entered) => sell('withFence', entered));
           await holdfast.follow(grant, () => sell('follow'));
-          // An older holder neither waits for this transaction, nor ends it.
+          // An older holder neither waits for this transaction nor terminates it.
           await expect(holdfast.outside(() => holdfast.fence(old))).rejects.toMatchObject({
             code: 'stale-token',
           });
@@ -252,7 +252,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['own', 'withFence', 'follow']);
     });
 
-    test('nested work needs the outer lock too, and the same name is a deadlock', async () => {
+    test('a nested call also requires the outer lock, and nesting the same lock is a deadlock', async () => {
       const { holdfast, sell } = await shop.open();
       const inner = () => holdfast.follow(`${shop.seat}/inner`, () => sell('ann'));
       await holdfast.follow(shop.seat, inner);
@@ -265,7 +265,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await expect(twice).rejects.toMatchObject({ code: 'deadlock' });
     });
 
-    test('a client that connects within refused work takes locks', async () => {
+    test("a lock client that connects inside a callback can take locks, even if that callback can't write", async () => {
       const { holdfast } = await shop.open({ follow: followQueries({ strict: true }) });
       const lock = async () =>
         (await startClient(shop.url)).withLock(`${shop.seat}/inner`, () => {}, {
@@ -275,7 +275,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await shop.followReplaced(holdfast, lock);
     });
 
-    test('a reader replaces a writer, and cannot follow', async () => {
+    test("a reader fences off a following writer, but can't use `follow` itself", async () => {
       const { holdfast, sell } = await shop.open({ kind: 'read-write-lock' });
       const lock = shop.locks.readWriteLock(shop.seat);
       const writer = await lock.acquire('write');
@@ -291,7 +291,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await expect(holdfast.follow(reader, () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
     });
 
-    test('it follows the lock of an owner across renewals, as does withFence, until the next holder', async () => {
+    test('follows an owned lock across renewals until the next holder arrives, like withFence', async () => {
       const { holdfast, sell } = await shop.open();
       const { seat: lock, locks } = shop;
       const terms = { owner: 'checkout', ttl: '2m' };
@@ -308,7 +308,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['withFence', 'renewed', 'new']);
     });
 
-    test('it follows a scheduled run', async () => {
+    test('follows a scheduled run', async () => {
       const { holdfast, sell } = await shop.open();
       await runOnce(shop.locks, shop.seat, (run) =>
         holdfast.follow(run, async () => void (await sell('run'))),
@@ -345,7 +345,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await closed;
     });
 
-    test('an attempt that was replaced before it got its lock does not begin', async () => {
+    test('an attempt that was replaced before it got its lock never starts', async () => {
       const { holdfast, sell } = await shop.open();
       const outcome = Promise.withResolvers<string>();
       const jobs = holdfast.defineJob(shop.seat, async (_, job) => {
@@ -361,7 +361,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
 
-  test('slow work keeps its transaction beyond the idle limit, and failed work does not, even if no successor may end it', async () => {
+  test("the idle timeout rolls back a failed callback's transaction, but not a slow callback's", async () => {
     const { holdfast, pool, sell } = await shop.open();
     const otherRole = shop.openPool({}, asRole(shop.server.url, 'migrator'));
     const name = `${shop.seat}/failed`;
@@ -380,7 +380,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['slow', 'new']);
   });
 
-  test('the idle limit also covers a transaction that has only locked a table', async () => {
+  test('the idle timeout also applies to a transaction that has only locked a table', async () => {
     const { holdfast, pool, sell } = await shop.open();
     const name = `${shop.seat}/failed`;
     const lockTable = (mode: string, stay: () => Promise<void>) =>
@@ -403,14 +403,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(committed).toMatch(/not queryable|25P03/);
   });
 
-  test('a full pool ends the call with its wait, and frees the lock', async () => {
+  test('on a full pool, the call fails after `waitTimeout` and frees the lock', async () => {
     const { holdfast, pool } = await shop.open({}, shop.openPool({ max: 1 }));
     const call = transact(pool, () => holdfast.follow(shop.seat, () => {}, { waitTimeout: '1s' }));
     await expect(call).rejects.toMatchObject({ outcome: 'rejected' });
     await holdfast.follow(shop.seat, () => pool.query('select'), { waitTimeout: '10s' });
   });
 
-  test('strict refuses a bypass in once, commit and store', async () => {
+  test('strict mode rejects a write that bypasses tx in an idempotent transaction, a checkpoint, or `store`', async () => {
     const { holdfast, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const seen: string[] = [];
     const bypass = async () => void seen.push(await outcomeOf(sell('ann')));
@@ -422,7 +422,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(seen).toEqual(Array(3).fill('invalid-argument'));
   });
 
-  test('an unawaited bypass does not fail the work, and is free after the commit', async () => {
+  test("a swallowed write that bypasses tx doesn't fail the callback, and is allowed after the commit", async () => {
     const { holdfast, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const committed = Promise.withResolvers<void>();
     let later: Promise<unknown> | undefined;
@@ -435,7 +435,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['tx', 'later']);
   });
 
-  test('bad input says what to do', async () => {
+  test('errors for invalid input say what to do', async () => {
     const { holdfast } = await shop.open();
     const text = await shop.locks.withLock(shop.seat, String);
     // @ts-expect-error: this guard was opened without the option
@@ -461,14 +461,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
   });
 
-  test('the backend of a test has followers of its own', async () => {
+  test('a test backend can follow the same lock name as the application', async () => {
     const { holdfast, sell } = await shop.open();
     const inTest = await shop.open({ locks: await startClient('memory:') });
     await holdfast.follow(shop.seat, () => inTest.holdfast.follow(shop.seat, () => sell('ann')));
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test('long work refreshes its mark, and an open transaction keeps it from being forgotten', async () => {
+  test('a long callback refreshes its high-water mark, and an open transaction keeps it from being pruned', async () => {
     const read = async () =>
       (await shop.server.psql(`select at from holdfast_guard.mark where resource = '${shop.seat}'`))
         .stdout;
@@ -505,7 +505,7 @@ describe.skipIf(!hasPostgres)('follow, with default options in a new database', 
     await holdfast.follow('outer', () => holdfast.withLock('inner', (tx) => tx.query('select')));
   });
 
-  test('the first withLock works inside once in strict mode', async () => {
+  test('the first withLock works inside withIdempotencyKey in strict mode', async () => {
     const { holdfast } = await openInNewDatabase(followQueries({ strict: true }));
     await holdfast.withIdempotencyKey('outer', async () => {
       await holdfast.withLock('inner', (tx) => tx.query('select'));

@@ -47,7 +47,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       await orm?.close();
     });
 
-    test('the holder writes alone, in parallel transactions, and in calls of the guard', async () => {
+    test('the holder can write in single statements, parallel transactions, and nested guard calls', async () => {
       await holdfast.follow(shop.seat, async () => {
         await sell('ann');
         await times(6, () => sellInTransaction('ann'));
@@ -73,12 +73,12 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('control: it can outside', async () => {
+    test('control: a replaced holder can still write inside `outside`', async () => {
       await shop.followReplaced(holdfast, () => holdfast.outside(() => sell('old')));
       expect(await shop.sales()).toEqual(['old']);
     });
 
-    test('only the holder starts a job', async () => {
+    test('only the current holder can enqueue a job', async () => {
       const jobs = holdfast.defineJob('mail', () => {}, { worker: false });
       await holdfast.follow(shop.seat, () => jobs.enqueue(undefined, { id: `${shop.seat}/new` }));
       const late = shop.followReplaced(holdfast, () =>
@@ -91,7 +91,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       ]);
     });
 
-    test('a full pool confuses no callers, and refusals leave its connections usable', async () => {
+    test("a full pool doesn't mix up callers, and its connections stay usable after rejections", async () => {
       const write = (customer: string, at: number) =>
         outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer));
       const writeInnocently = (at: number) => asOtherRequest(() => write('innocent', at));
@@ -103,7 +103,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual(Array(24).fill('innocent'));
     });
 
-    test('a successor ends an open transaction, and the process and its pool go on', async () => {
+    test("a successor terminates an open transaction without breaking the old holder's process or pool", async () => {
       const late = shop.followUnaware(holdfast, (replace) =>
         orm.transact(async (tx) => {
           await sell('old', tx);
@@ -115,7 +115,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual(Array(8).fill('innocent'));
     });
 
-    test('a refused commit does not pass an ended backend on to a waiting request', async () => {
+    test("a rejected commit doesn't hand its terminated connection to a waiting request", async () => {
       const grant = await shop.locks.acquire(shop.seat);
       const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
       const isFull = Promise.withResolvers<void>();
@@ -137,7 +137,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect([await innocent, await shop.sales()]).toEqual(['ok', ['innocent']]);
     });
 
-    test('a leftover task of failed work stays refused', async () => {
+    test("a task left over from a failed callback still can't write", async () => {
       const go = Promise.withResolvers<void>();
       let leftover: Promise<unknown> | undefined;
       const failed = holdfast.follow(shop.seat, () => {
@@ -150,7 +150,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('a write in a transaction that is older than the work is refused', async () => {
+    test('rejects a write in a transaction that began before the callback', async () => {
       const outer = orm.transact(
         async (tx) => void (await holdfast.follow(shop.seat, () => sell('ann', tx))),
       );
@@ -161,12 +161,12 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('writes through tx are neither reported nor refused', async () => {
+    test('writes through tx are neither reported nor rejected', async () => {
       const strict = await open(followQueries({ strict: true }));
       onTestFinished(() => strict.close());
       await strict.withLock(shop.seat, async (tx) => {
         await sell('ann', tx);
-        // MikroORM joins no locks.
+        // MikroORM doesn't support joining a lock to a running transaction.
         const joining = name.startsWith('MikroORM') ? {} : { tx };
         await strict.withLock(`${shop.seat}/joined`, (same) => sell('ann', same), joining);
         await strict.withLock(`${shop.seat}/nested`, (own) => sell('ann', own));
@@ -175,7 +175,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(shop.warnings).toEqual([]);
     });
 
-    // Where the transaction is implicit, such a write joins it, or is refused without the option.
+    // The remaining tests bypass `tx`. With implicit transactions, such a write joins the
+    // transaction, or is rejected even without `strict`.
     if (name in IMPLICIT_ORMS || name === 'MikroORM') return;
 
     test('a write that bypasses tx is logged once, with its stack', async () => {
@@ -194,7 +195,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       ]);
     });
 
-    test('with strict, it is refused', async () => {
+    test('in strict mode, a write that bypasses tx is rejected', async () => {
       const strict = await open(followQueries({ strict: true }));
       onTestFinished(() => strict.close());
       await strict.withLock(shop.seat, async (tx) => {
@@ -240,7 +241,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     },
   );
 
-  test('an error of a hook after the commit leaves the write in place, as it does without follow', async () => {
+  test('a hook that throws after the commit leaves the write in place, as it does without follow', async () => {
     const { holdfast, client } = await openWith('Sequelize');
     const work = () =>
       client.transaction(async (transaction: Foreign) => {
@@ -251,7 +252,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['function']);
   });
 
-  test('postgres.js is refused at the opening', async () => {
+  test('postgres.js is rejected at startup', async () => {
     await expect(openWith('postgres.js 3')).rejects.toMatchObject({ code: 'unsupported' });
   });
 });

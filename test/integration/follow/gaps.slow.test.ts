@@ -37,7 +37,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
           return flushed;
         });
       },
-      async 'a task that outlives successful work'({ holdfast, sell }) {
+      async 'a task that outlives a successful callback'({ holdfast, sell }) {
         const replaced = Promise.withResolvers<void>();
         const { task } = await holdfast.follow(shop.seat, () => ({
           task: replaced.promise.then(() => sell('old')),
@@ -53,7 +53,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
           holdfast.withLock(shop.seat, () => write.resolve(sell('old'))),
         ]);
       },
-      async 'an entity that MikroORM flushes after the work'() {
+      async 'an entity that MikroORM flushes after the callback'() {
         const { client, sales, close } = await openMikroOrm(shop.url, 4);
         onTestFinished(async () => void (await close()));
         const holdfast = await createHoldfast(client, {
@@ -66,7 +66,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         );
         await em.flush();
       },
-      'the listener of a stream that is older than the work'({ holdfast, sell }) {
+      'a listener on a stream that was opened before the callback'({ holdfast, sell }) {
         const upload = new PassThrough({ encoding: 'utf8' });
         const listening = Promise.withResolvers<void>();
         void listening.promise.then(() => upload.write('old'));
@@ -83,7 +83,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         shop.followReplaced(holdfast, () => sell('old', openPoolOfCopy())),
     };
 
-  test.each(Object.entries(GAPS))('only protectTable refuses %s', async (_, write) => {
+  test.each(Object.entries(GAPS))('only protectTable rejects %s', async (_, write) => {
     const opened = await shop.open();
     await write(opened);
     await protect();
@@ -95,7 +95,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ['bound to their callers', AsyncResource.bind, 'new'],
     ['control: unbound, even on a protected table', (task: () => unknown) => task, 'old'],
   ])(
-    'tasks that a shared queue runs in the context of a successor on another guard, %s',
+    'handles tasks that a shared queue runs in the context of a successor on another guard: %s',
     async (_, bind, sold) => {
       const { holdfast, sell } = await shop.open();
       const successor = await shop.open();
@@ -114,7 +114,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     },
   );
 
-  test('a batcher that flushes outside serves other requests, although a replaced holder has started it', async () => {
+  test('a batcher that flushes with `outside` can write for other requests, even if a replaced holder started it', async () => {
     const { holdfast, sell } = await shop.open();
     await expect(shop.followReplaced(holdfast, () => sell('innocent'))).rejects.toMatchObject(
       STALE,
@@ -124,7 +124,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test.each(['read committed', 'repeatable read', 'serializable'])(
-    'a protected table accepts its follower at %s, and no other',
+    'at %s, a protected table only accepts writes that follow its own lock',
     async (level) => {
       const { holdfast, pool, sell } = await shop.open();
       await protect();
@@ -136,13 +136,13 @@ describe.skipIf(!hasPostgres)('follow', () => {
     },
   );
 
-  test("a protected table accepts the follower of a test's backend", async () => {
+  test('a protected table accepts a `follow` callback whose lock comes from a test backend', async () => {
     const { holdfast, sell } = await shop.open({ locks: await startClient('memory:') });
     await protect();
     await holdfast.follow(shop.seat, () => sell('ann'));
   });
 
-  test('a role that may show no grant cannot pass for the follower', async () => {
+  test("a role that isn't allowed to present tokens can't write as the followed holder", async () => {
     await shop.server.psql('create role stranger login; grant insert on sales to stranger');
     const stranger = await connectPg(shop.url.replace('app@', 'stranger@'));
     const { holdfast, sell } = await shop.open();
@@ -150,7 +150,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await outcomeOf(holdfast.follow(shop.seat, () => sell('ann', stranger)))).toBe('HF002');
   });
 
-  test('a client whose copy of pg cannot be found is refused at the opening', async () => {
+  test("a client is rejected at startup if its copy of pg can't be found", async () => {
     const kysely = new Kysely({ dialect: new PostgresDialect({ pool: openPoolOfCopy() }) });
     await expect(
       createHoldfast(kysely, { locks: shop.locks, follow: followQueries() }),

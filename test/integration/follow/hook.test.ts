@@ -27,7 +27,7 @@ import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } 
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
 
-  test('only the option patches pg', async () => {
+  test('pg is only patched if the `follow` option is set', async () => {
     const copy = loadCopyOfPg();
     const pool = shop.openPoolOf(copy);
     const prototypes = [copy.Client.prototype, Object.getPrototypeOf(copy.Pool.prototype)];
@@ -43,7 +43,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(describeAll()).not.toEqual(before);
   });
 
-  test('a spy that is restored after the opening takes nothing away', async () => {
+  test("restoring a spy after startup doesn't remove the hook", async () => {
     const copy = loadCopyOfPg();
     const spies = [
       vi.spyOn(copy.Client.prototype, 'query'),
@@ -60,7 +60,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(late).rejects.toMatchObject(STALE);
   });
 
-  test('OpenTelemetry sees only the statement of the application, and can be turned off and on', async () => {
+  test("OpenTelemetry only sees the application's statement, and can be disabled and enabled again", async () => {
     const exporter = new InMemorySpanExporter();
     const tracing = new PgInstrumentation();
     onTestFinished(() => tracing.disable());
@@ -99,7 +99,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['outside', 'outside']);
   });
 
-  test('beside Prisma, a guard on its pool follows nothing until another has hooked Prisma', async () => {
+  test("a guard on Prisma's pool can't follow until another guard has hooked the Prisma client", async () => {
     const { holdfast, pool } = await shop.open();
     const { client } = await openPrisma(new PrismaPg(pool));
     const refusal = { code: 'unsupported', message: expect.stringContaining('PrismaClient') };
@@ -109,7 +109,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await holdfast.follow(shop.seat, () => {});
   });
 
-  describe('as an option of the decorators', () => {
+  describe('as a decorator option', () => {
     async function start(
       holdfast: Pick<Guard, 'jobs' | 'close'>,
       decorator: MethodDecorator,
@@ -129,7 +129,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
 
     test.each([true, false])(
-      'with follow: %s, the leftover tasks of failed methods',
+      "a failed method's leftover tasks can only write without `follow` (follow: %s)",
       async (follow) => {
         const [forTick, forJob] = [await shop.open(), await shop.open()];
         const ended = Promise.withResolvers<void>();
@@ -160,7 +160,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       },
     );
 
-    test('a guard without the option fails the start, and @DatabaseCron names its alternative', async () => {
+    test('startup fails if the guard lacks the option, and @DatabaseCron suggests an alternative', async () => {
       const holdfast = await shop.openWithoutFollow();
       await expect(start(holdfast, DefineJob('a', { follow: true }), () => {})).rejects.toThrow(
         '{ follow: followQueries() }',

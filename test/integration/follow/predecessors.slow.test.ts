@@ -27,7 +27,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded' });
   }
 
-  test('a shared queue cannot run the task of slow replaced work in the context of its successor', async () => {
+  test("a shared queue can't run a slow, replaced callback's task in its successor's context", async () => {
     const { holdfast, sell } = await shop.open();
     const [successorQueued, late] = [
       Promise.withResolvers<void>(),
@@ -105,7 +105,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual([]);
   });
 
-  test('a job whose earlier attempt hangs in this process uses up its retries, and can be retried later', async () => {
+  test('a job whose earlier attempt is hung in this process uses up its retries, but can be retried later', async () => {
     const { holdfast, sell } = await shop.open();
     const [entered, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     let runs = 0;
@@ -130,7 +130,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([runs, await shop.sales()]).toEqual([2, ['new']]);
   });
 
-  test('work does not wait for other work of its own grant', async () => {
+  test("a callback doesn't wait for another callback with the same grant", async () => {
     const { holdfast } = await shop.open();
     await using grant = await shop.locks.acquire(shop.seat);
     await holdfast.follow(grant, () => holdfast.follow(grant, () => {}));

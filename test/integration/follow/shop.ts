@@ -30,9 +30,9 @@ export class Shop {
   owner!: pg.Pool;
   url!: string;
   locks!: LockClient;
-  /** The guard of another process, without the option. */
+  /** A guard without the `follow` option, which stands in for another process. */
   other!: Guard;
-  /** The name of the lock, and of the seat. Each test has its own. */
+  /** The name of both the lock and the seat. It's different for each test. */
   seat!: string;
   warnings: { message: string; stack?: unknown }[] = [];
 
@@ -90,7 +90,7 @@ export class Shop {
     }
   }
 
-  /** Runs work that was replaced before its first statement. */
+  /** Runs a callback whose holder is replaced before its first statement. */
   followReplaced<T>(db: CanFollow, work: () => PromiseLike<T>): Promise<T> {
     return this.followUnaware(db, (replace) => replace().then(work));
   }
@@ -131,7 +131,7 @@ export function useShop(locks: 'a directory' | 'the same database' = 'a director
   return shop;
 }
 
-/** A transaction as the documentation of `pg` has it. */
+/** Runs a transaction the way the `pg` documentation recommends. */
 export async function transact<T>(
   pool: pg.Pool,
   work: (tx: pg.PoolClient) => Promise<T>,
@@ -151,7 +151,7 @@ export async function transact<T>(
   }
 }
 
-/** Loads `pg` anew, as `jest.resetModules` or a second installation would. */
+/** Loads a fresh copy of `pg`, as `jest.resetModules` or a second installation would. */
 export function loadCopyOfPg(): typeof pg {
   const require = createRequire(import.meta.url);
   const loaded = { ...require.cache };

@@ -21,11 +21,11 @@ const inTurn =
     for (const text of texts) await client.query(text.replace('SELL', `select sell('${seat}')`));
   };
 
-/** Each sells the seat once. */
+/** Different ways to sell the seat once. */
 const WRITES: Readonly<Record<string, Use>> = {
   'a named statement': (client, seat) =>
     client.query({ name: 'sell', text: INSERT, values: [seat, 'ann'] }),
-  'a whole transaction in one text': inTurn(
+  'a whole transaction in one query': inTurn(
     `/* ; */ begin; set local application_name = ';'; SELL; commit`,
   ),
   'a quoted function': (client, seat) => client.query('select public."sell" ($1)', [seat]),
@@ -80,8 +80,8 @@ const QUERIES: Readonly<Record<string, (client: pg.Client) => Promise<unknown>>>
   'no rows': (client) => client.query('delete from sales where id = $1', [-1]),
   arrays: (client) => client.query({ text: 'select $1::int', values: [1], rowMode: 'array' }),
   'an error with a position': (client) => client.query('select nothing'),
-  'an error of syntax': (client) => client.query('set local role none; select from from'),
-  'values that are no list': (client) => client.query('select $1', 1 as never),
+  'a syntax error': (client) => client.query('set local role none; select from from'),
+  "values that aren't an array": (client) => client.query('select $1', 1 as never),
   'a value that cannot be sent': (client) => client.query('select $1::json', [{ big: 1n }]),
   'a read-only transaction': (client) => client.query('begin read only; select 1; commit'),
   'a stream': (client) => client.query(new QueryStream('select generate_series(1, 250)')).toArray(),
@@ -113,7 +113,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toHaveLength(2);
     });
 
-    test('results and errors are the same as outside, even for a replaced holder', async () => {
+    test('results and errors are the same as without `follow`, even for a replaced holder', async () => {
       const { holdfast, client, sell } = await open();
       for (const [name, query] of Object.entries(QUERIES)) {
         const see = () => query(client).catch(({ message, position }) => ({ message, position }));
@@ -130,7 +130,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   test.each<[string, Use]>([
     ['vacuum', inTurn('vacuum')],
     ['an index that is built concurrently', inTurn('create index concurrently on sales (seat)')],
-    ['a text with two transactions', inTurn('begin; select 1; commit; SELL')],
+    ['a query with two transactions', inTurn('begin; select 1; commit; SELL')],
     [
       'a procedure that commits',
       (client, seat) => client.query(`call sell_after_commit('${seat}')`),
@@ -140,7 +140,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       (client, seat) => client.query('call sell_after_commit($1)', [seat]),
     ],
     ['a lone COPY TO', (client) => readText(client.query(copyTo('copy sales to stdout')))],
-  ])('%s is refused with a remedy that works', async (_, use) => {
+  ])('%s is rejected with a suggested fix that works', async (_, use) => {
     const { holdfast } = await shop.open();
     const client = await connectPg(shop.server.url);
     await holdfast.follow(shop.seat, async () => {
@@ -168,7 +168,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([await holdfast.follow(shop.seat, count), await count()]).toEqual([5, 5]);
   });
 
-  test('a text that begins a transaction and locks a table keeps its results, and leaves no setting', async () => {
+  test('a query that begins a transaction and locks a table returns its usual results, and changes no settings', async () => {
     const { holdfast, pool } = await shop.open({}, shop.openPool({ max: 1 }));
     const work = async () => {
       const begun = await pool.query('begin isolation level serializable; lock sales');
@@ -195,11 +195,12 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test.each(['repeatable read', 'serializable'])(
-    'an old snapshot admits no replaced holder at %s',
+    "at %s, an old snapshot doesn't let a replaced holder write",
     async (level) => {
       const { holdfast, pool, sell } = await shop.open();
       const late = shop.followUnaware(holdfast, (replace) => {
-        // The snapshot of a check precedes its locks by microseconds. An imported one makes that gap as wide as needed.
+        // Normally, the token check takes its snapshot only microseconds before its locks.
+        // Importing a snapshot makes that gap as wide as we need.
         const begin = `begin isolation level ${level}`;
         const snapshot = Promise.withResolvers<string>();
         const written = snapshot.promise.then((id) =>
@@ -218,7 +219,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     },
   );
 
-  test('a chained transaction is checked anew', async () => {
+  test('a chained transaction gets its own token check', async () => {
     const { holdfast, pool, sell } = await shop.open();
     const late = shop.followUnaware(holdfast, (replace) =>
       transact(pool, async (tx) => {
@@ -232,7 +233,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test('an older transaction can read within the work, and write after it', async () => {
+  test('a transaction that began earlier can only read during the callback, and can write again afterward', async () => {
     const { holdfast, pool, sell } = await shop.open();
     await transact(pool, async (tx) => {
       await sell('before', tx);
@@ -250,7 +251,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['before', 'after']);
   });
 
-  test('a transaction of the work is checked in whatever context its statements arrive', async () => {
+  test('a transaction that the callback began is checked no matter which context its statements come from', async () => {
     const { holdfast, pool, sell } = await shop.open();
     const late = shop.followReplaced(holdfast, () =>
       transact(pool, (tx) => holdfast.outside(() => sell('old', tx))),
@@ -269,7 +270,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test('a second pool is fenced, another database is left alone, and a standby answers', async () => {
+  test("fences a second pool, but doesn't affect another database or reads from a standby", async () => {
     await shop.server.psql('create database logs owner app');
     const standby = await startStandby(shop.server);
     onTestFinished(() => standby.stop());
@@ -285,7 +286,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
   });
 
-  test('a connection that failed work has opened serves other requests', async () => {
+  test('a connection that a failed callback opened can still serve other requests', async () => {
     const { holdfast, sell } = await shop.open();
     const client = new pg.Client(shop.url);
     onTestFinished(() => client.end());
@@ -298,7 +299,8 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const first = await pool.connect();
     const innocent = sell('innocent', pool);
     await shop.followReplaced(holdfast, async () => {
-      // A full pool replaces a connection that it cannot reuse at once, in the context of its last user.
+      // A full pool immediately replaces a broken connection, in the async context of its last
+      // user.
       await first.connection.stream.destroy();
       await once(first, 'error');
       first.release();
@@ -307,7 +309,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann', 'set-up', 'set-up', 'innocent']);
   });
 
-  test('a successor ends a slow statement, and the pool does not lend its connection again', async () => {
+  test("a successor terminates a slow statement, and the pool doesn't reuse its connection", async () => {
     const { holdfast, pool, sell } = await shop.open({}, shop.openPool({ max: 1 }));
     const isAsleep = async () =>
       (await shop.server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))
@@ -339,7 +341,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await within(stream.toArray(), 'the rows')).toHaveLength(3_000);
   });
 
-  test('a write that a view hides does not pass for a read', async () => {
+  test("a write that's hidden in a view isn't mistaken for a read", async () => {
     await shop.owner.query(
       `create view hidden as select sell('${shop.seat}'); grant select on hidden to app`,
     );
@@ -351,7 +353,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toHaveLength(1);
   });
 
-  test('a text may have millions of escapes', async () => {
+  test('handles a query with millions of escape sequences', async () => {
     const { holdfast, pool } = await shop.open();
     const text = `select length(${pg.escapeLiteral('a\\'.repeat(5e6))})`;
     expect((await holdfast.follow(shop.seat, () => pool.query(text))).rows).toEqual([
@@ -359,7 +361,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ]);
   });
 
-  test('a client in pipeline mode is refused, and only within the work', async () => {
+  test('rejects a client in pipeline mode, but only inside the callback', async () => {
     const pipelined = shop.openPool({ pipeline: true } as pg.PoolConfig);
     await expect(shop.open({}, pipelined)).rejects.toMatchObject({ code: 'unsupported' });
     const { holdfast, sell } = await shop.open();

@@ -18,7 +18,7 @@ import { lockApiHandler, toNodeHandler } from '../../../packages/holdfast/src/ht
 import { Caller } from './caller.ts';
 import { killWhileWaiting } from './killed-replica.ts';
 
-/** On a busy machine, a shorter lease can expire before its grant has been answered. */
+/** On a busy machine, a shorter lease could expire before the response with its grant arrives. */
 const TTL_MS = TTL_MS_DEFAULT;
 
 const closing: (() => unknown)[] = [];
@@ -94,7 +94,7 @@ for (const [title, programs, start] of BACKENDS) {
         expect(await a.acquire({ name, waitMs })).toMatchObject({ status: 409, holder: 'node' });
     });
 
-    test('a repeated acquire gives the same grant, and takes nothing after the release', async () => {
+    test("a retried acquire returns the same grant, and doesn't take the lock again after its release", async () => {
       const [name, key] = ['repeat', randomUUID()];
       const [held, ...copies] = await Promise.all(
         [a, b, a, b].map((one) => one.acquire({ name }, key)),
@@ -111,7 +111,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect(await a.renew(next)).toMatchObject({ status: 200 });
     });
 
-    test('copies that wait for longer than their TTL get one grant', async () => {
+    test('duplicate requests that wait longer than their TTL share one grant', async () => {
       const [name, key] = ['copies', randomUUID()];
       const grant = await locks.acquire(name);
       const copies = Promise.all([a, b].map((one) => one.acquire({ name, waitMs: 60_000 }, key)));
@@ -125,7 +125,7 @@ for (const [title, programs, start] of BACKENDS) {
     });
 
     test.for([0, 20_000])(
-      'only a repeat ends the lock request with which a killed replica holds the lock (waitMs %d)',
+      'only a retry of the same request can take over a lock that a killed replica was granted (waitMs %d)',
       async (waitMs) => {
         const [name, key] = [`killed/${waitMs}`, randomUUID()];
         const body = { name, ttlMs: 600_000, holder: 'ada' };
@@ -138,7 +138,8 @@ for (const [title, programs, start] of BACKENDS) {
         ]);
         expect(strangers).toMatchObject(Array(2).fill({ status: 409, holder: 'ada' }));
         const held = await b.acquire({ ...body, waitMs }, key);
-        // Programs in other languages pass no generation to their guard.
+        // The generation has to be 0, because programs in other languages don't pass it to their
+        // guard.
         expect(held).toMatchObject({ status: 200, grant: { generation: 0 } });
         expect(await a.acquire(body, key)).toEqual(held);
         expect(await a.renew(held)).toMatchObject({ status: 200 });
@@ -147,7 +148,7 @@ for (const [title, programs, start] of BACKENDS) {
       },
     );
 
-    test('a repeat that gives up leaves no waiting lock request of a killed replica', async () => {
+    test('a retry that gives up also removes the lock request that a killed replica left waiting', async () => {
       const [name, key] = ['killed/waiting', randomUUID()];
       const body = { name, ttlMs: 600_000 };
       const grant = await locks.acquire(name);
@@ -157,7 +158,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect(await a.inspect(name)).toMatchObject({ holders: [], waiters: [] });
     });
 
-    test('a grant expires without renewals, and its handle does not fit a later grant of its key', async () => {
+    test("a grant expires without renewals, and its handle doesn't work for a later grant with the same key", async () => {
       const [name, key] = ['expiry', randomUUID()];
       const sentAtMs = performance.now();
       const old = await a.acquire({ name }, key);
@@ -170,7 +171,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect(await a.renew(next)).toMatchObject({ status: 200 });
     });
 
-    test('a disconnect ends the wait', async () => {
+    test('disconnecting cancels the wait', async () => {
       const name = 'disconnect';
       await using _grant = await locks.acquire(name);
       const left = new AbortController();
@@ -181,7 +182,7 @@ for (const [title, programs, start] of BACKENDS) {
       await untilWaiters(name, 0);
     });
 
-    test('a broken lock is neither renewed nor given to a repeat', async () => {
+    test("a broken lock can't be renewed or returned to a retry", async () => {
       const [name, key] = ['broken', randomUUID()];
       const held = await a.acquire({ name }, key);
       await locks.forceRelease(name, { reason: 'test' });

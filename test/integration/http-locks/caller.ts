@@ -10,7 +10,10 @@ import type { GrantData } from '../../../packages/holdfast/src/model/grant.ts';
 
 export const OPENAPI = readFileSync('docs/openapi.json', 'utf8');
 
-/** The file lets later versions add fields. Here a field that it does not describe is an error. */
+/**
+ * The OpenAPI file allows extra fields, so that later versions can add some. In these tests, an
+ * undocumented field is an error.
+ */
 const { paths, components } = JSON.parse(OPENAPI, (_, value) =>
   value.type === 'object' ? { ...value, additionalProperties: false } : value,
 );
@@ -20,7 +23,7 @@ export function schemaErrors({ $ref }: { $ref: string }, value: unknown): unknow
   return ajv.validate(`api${$ref}`, value) ? [] : ajv.errors!;
 }
 
-/** The fields of all answers. */
+/** The combined fields of all responses. */
 export interface Answer {
   readonly status: number;
   readonly handle: string;

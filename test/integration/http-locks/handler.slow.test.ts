@@ -52,7 +52,7 @@ const isWrite = ({ type }: Operation): boolean => type === 'write';
 const isCommit = (operation: Operation): boolean =>
   operation.type === 'write' && operation.changes.some(({ value }) => value?.includes('"token"'));
 
-/** Passes each batch with such an operation to `hook`. */
+/** Passes each batch that contains a matching operation to `hook`. */
 function intercept(
   { backend }: LockClient,
   matches: (operation: Operation) => boolean,
@@ -63,7 +63,10 @@ function intercept(
     batch.operations.some(matches) ? hook(() => apply(batch)) : apply(batch);
 }
 
-/** Holds back the first such operation. Resolves when it has been sent, with the function that lets it arrive. */
+/**
+ * Delays the first matching operation. Once it has been sent, this resolves with a function that
+ * delivers it.
+ */
 function delayFirst(
   locks: LockClient,
   matches: (operation: Operation) => boolean,
@@ -80,7 +83,7 @@ function delayFirst(
   return sent.promise;
 }
 
-test('the OpenAPI file is valid; control: a wrong file and a wrong answer are reported', async () => {
+test('the OpenAPI file is valid, and its checks catch an invalid file or response', async () => {
   const validate = (text: string) => new Validator().validate(JSON.parse(text));
   expect(await validate(OPENAPI)).toEqual({ valid: true });
   expect(await validate(OPENAPI.replace('"header"', '"head"'))).toMatchObject({ valid: false });
@@ -105,13 +108,13 @@ test('only a program with the secret gets a lock', async () => {
     expect(() => lockApiHandler(locks, { path: '/', secret: bad })).toThrow('at least 16');
 });
 
-test('the command needs a secret beyond loopback', async () => {
+test('`holdfast api` requires a secret unless it only listens on loopback', async () => {
   await expect(command.run(['memory:', '--listen', '0.0.0.0:0'])).rejects.toThrow(
     'Set HOLDFAST_API_SECRET',
   );
 });
 
-test('the record reveals no handle, and is not copied', async () => {
+test("a grant's stored record doesn't reveal its handle, and isn't copied to another backend", async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
   const { items } = await locks.backend.records({ prefix: '', limit: 9 });
@@ -121,7 +124,7 @@ test('the record reveals no handle, and is not copied', async () => {
   expect(await copy(locks.backend, target.backend)).toEqual({ records: 0, holders: 1 });
 });
 
-test('waits are limited, and a replica that closes ends them but no grant', async () => {
+test('waits are limited in number, and closing a replica ends its waits but not its grants', async () => {
   const other = await start();
   const { locks, api } = await start({ waitsMax: 1 }, other.locks);
   const held = await api.acquire(LONG_WAIT);
@@ -150,7 +153,7 @@ test("a retry gets the original request's grant when that caller disconnected an
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a slow copy whose lock request is being ended cannot commit, and answers with the same grant', async () => {
+test("a slow request that's being replaced by its retry can't commit, and responds with the retry's grant", async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -167,7 +170,7 @@ test('a slow copy whose lock request is being ended cannot commit, and answers w
   expect(await api.renew(repeat)).toMatchObject({ status: 200 });
 });
 
-test('a late repeat leaves a lock request alone whose grant the caller has', async () => {
+test("a late retry doesn't cancel a lock request whose grant the caller already has", async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -182,7 +185,7 @@ test('a late repeat leaves a lock request alone whose grant the caller has', asy
   expect(await api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a copy waits again when the copy that has ended its lock request gives up', async () => {
+test('a request resumes waiting when the duplicate that replaced it gives up', async () => {
   const [{ api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
@@ -193,7 +196,7 @@ test('a copy waits again when the copy that has ended its lock request gives up'
   expect(await waiting).toMatchObject({ status: 200 });
 });
 
-test('simultaneous copies settle on one lock request, and get one grant', async () => {
+test('concurrent duplicates agree on one lock request, and all get the same grant', async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
   const open = vi.spyOn(locks.backend, 'open');
@@ -208,7 +211,7 @@ test('simultaneous copies settle on one lock request, and get one grant', async 
   expect(answers).toEqual(Array(8).fill(answers[0]));
 });
 
-test('waiters do not read the queue, neither while they wait nor when they give up', async () => {
+test('waiters never read the queue, either while they wait or when they give up', async () => {
   const { locks, api } = await start();
   await api.acquire(LONG_WAIT);
   const queues = vi.spyOn(locks.backend, 'queues');
@@ -217,7 +220,7 @@ test('waiters do not read the queue, neither while they wait nor when they give 
   expect(queues.mock.calls.filter(([query]) => Object(query).needsWaiters !== false)).toEqual([]);
 });
 
-test('a forged ticket does not make a repeat end the lock request of another caller', async () => {
+test("a forged ticket can't make a retry cancel another caller's lock request", async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const held = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
@@ -232,7 +235,7 @@ test('a forged ticket does not make a repeat end the lock request of another cal
   await waiting;
 });
 
-test('if records are refused, a release works and an acquire leaves the lock free', async () => {
+test('if the backend rejects writes, a release still works and a failed acquire leaves the lock free', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
   intercept(locks, isWrite, async () => [{ type: 'rejected', code: 'no-space', message: 'full' }]);
@@ -241,7 +244,7 @@ test('if records are refused, a release works and an acquire leaves the lock fre
   expect((await api.inspect(name)).holders).toEqual([]);
 });
 
-test('a forged record does not make its caller end another lock', async () => {
+test("a forged record can't make its caller release another lock", async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
   const [record] = (await locks.backend.records({ prefix: 'shop/.holdfast/http/', limit: 1 }))

@@ -6,11 +6,14 @@ import { Caller } from './caller.ts';
 interface Wait {
   readonly body: { readonly name: string };
   readonly key: string;
-  /** A caller of another replica. */
+  /** A caller that's connected to another replica. */
   readonly observer: Caller;
 }
 
-/** Leaves the lock request of a request as the only waiter of its lock. */
+/**
+ * Kills a replica while it's handling an acquire, which leaves its lock request as the lock's only
+ * waiter.
+ */
 export async function killWhileWaiting(url: string, { body, key, observer }: Wait): Promise<void> {
   const run = holdfast(['api', url, '--listen', '127.0.0.1:0']);
   try {

@@ -27,7 +27,9 @@ async function openClient() {
   return locks;
 }
 
-/** Unlike `fetch`, the result sends any path and any host unchanged. */
+/**
+ * Returns a function that sends a request. Unlike `fetch`, it sends any path and host unchanged.
+ */
 async function listen(listener: RequestListener) {
   const server = createServer(listener);
   onTestFinished(() => server.close().closeAllConnections());
@@ -47,7 +49,7 @@ async function listen(listener: RequestListener) {
   };
 }
 
-/** Each has a login on the path of `acquire` only. */
+/** Each of these apps only requires a login on the `acquire` path. */
 const FRAMEWORKS: Record<string, (handler: Handler) => Promise<RequestListener>> = {
   Express: async (handler) =>
     express()
@@ -78,7 +80,7 @@ const FRAMEWORKS: Record<string, (handler: Handler) => Promise<RequestListener>>
 };
 
 test.each(Object.entries(FRAMEWORKS))(
-  'in %s, no other spelling of a path avoids its login',
+  "in %s, the login can't be bypassed by spelling a path differently",
   async (_, mount) => {
     const send = await listen(await mount(lockApiHandler(await openClient(), OPEN)));
     const admitted: string[] = [];
@@ -98,7 +100,7 @@ test.each(Object.entries(FRAMEWORKS))(
   },
 );
 
-test('the console answers only at its path', async () => {
+test('the console only responds at its own path', async () => {
   const handler = consoleHandler(await openClient(), OPEN);
   const send = await listen(express().use('/holdfast', toNodeHandler(handler)));
   expect(await send('/holdfast/x?api=overview')).toBe(404);
@@ -106,7 +108,7 @@ test('the console answers only at its path', async () => {
   expect(await send('/holdfast?api=overview')).toBe(200);
 });
 
-test('a trailing slash leads to the console, and not around a login on its exact path', async () => {
+test("a trailing slash reaches the console, but doesn't bypass a login on its exact path", async () => {
   const handler = consoleHandler(await openClient(), OPEN);
   const app = new Hono()
     .use('/holdfast', async (c, next) => (c.req.header('cookie') ? await next() : c.text('', 401)))
@@ -124,7 +126,7 @@ for (const [name, mount, target] of [
   ['the lock API', lockApiHandler, ACQUIRE],
   ['the console', consoleHandler, '/holdfast?api=overview'],
 ] as const) {
-  test(`${name} needs a path, and a decision about access`, async () => {
+  test(`${name} requires a path and an explicit access setting`, async () => {
     const locks = await openClient();
     for (const [options, remedy] of [
       [undefined, 'Pass `secret` or `authorize`'],
@@ -142,7 +144,7 @@ for (const [name, mount, target] of [
       );
   });
 
-  test(`${name} with a secret refuses a rebound host name, which has no credentials`, async () => {
+  test(`${name} with a secret rejects a DNS rebinding request, which has no credentials`, async () => {
     const handler = mount(await openClient(), { path: '/holdfast', secret });
     const send = await listen(toNodeHandler(handler));
     expect(await send(target, { host: 'evil.example' })).toBe(401);
@@ -151,7 +153,7 @@ for (const [name, mount, target] of [
     expect(await send(target, { authorization: `Bearer ${secret}` })).toBe(200);
   });
 
-  test(`${name} admits a request only if authorize answers true`, async () => {
+  test(`${name} only accepts a request if \`authorize\` returns true`, async () => {
     const locks = await openClient();
     for (const [authorize, status] of [
       [async () => false, 403],

@@ -58,7 +58,10 @@ describe
         .split('```')[0]!
         .replace('http://127.0.0.1:8440/v1/locks', url);
 
-    /** Appends a line `times` times, under the lock of the same name. `errors` is empty after a success. */
+    /**
+     * Appends a line `times` times, under a lock that's named after the line. `errors` is empty on
+     * success.
+     */
     function appendInPython(
       line: string,
       { program = programIn('python'), port = postgres.port, times = 1 } = {},
@@ -81,7 +84,10 @@ describe
       return rows.map(({ writer }) => writer);
     }
 
-    /** Stops the program when it connects to the database, which is after its look at the clock. */
+    /**
+     * Pauses the program when it connects to the database, which is after it has checked its
+     * deadline.
+     */
     async function pauseBeforeWrite(line: string, program: string): Promise<string> {
       const relay = createServer().listen(0, '127.0.0.1').unref();
       await once(relay, 'listening');
@@ -98,7 +104,7 @@ describe
       return await errors;
     }
 
-    test('Python waits for Node, and Node waits while Python renews beyond its TTL', async () => {
+    test("Python waits for Node's lock, and Node waits while Python renews its lock past the TTL", async () => {
       const grant = await locks.acquire('turns');
       // Each line takes half a second, and the TTL is ten seconds.
       const times = 22;
@@ -114,7 +120,7 @@ describe
       expect(await writersOf('turns')).toEqual([...Array(times).fill('python'), 'node']);
     });
 
-    test('paused in its work, Python stops at its deadline', async () => {
+    test("a Python program that's paused in its task stops once its deadline has passed", async () => {
       // The program pauses itself, because a signal from a busy test could arrive after its step.
       const pause = 'import signal; signal.raise_signal(signal.SIGSTOP)';
       const program = programIn('python').replace('time.sleep(0.5)', pause);
@@ -125,7 +131,7 @@ describe
       expect(await writersOf('deadline')).toEqual([]);
     });
 
-    test('paused before its write, Python is refused by the guard', async () => {
+    test("a Python program that's paused just before its write is rejected by the guard", async () => {
       expect(await pauseBeforeWrite('guarded', programIn('python'))).toMatch(
         /psycopg.*Stale fencing token/,
       );
@@ -138,7 +144,7 @@ describe
       expect(await writersOf('unguarded')).toEqual(['node', 'python']);
     });
 
-    test('the lines with curl take, show, renew and release a lock', async () => {
+    test('the curl examples take, show, renew, and release a lock', async () => {
       const { stdout } = await run('sh', ['-ec', programIn('sh')], {
         env: { PATH: process.env.PATH },
       });
@@ -148,7 +154,7 @@ describe
       expect((await locks.inspect('report')).holders).toEqual([]);
     });
 
-    test('without a secret, the command refuses other host names', async () => {
+    test('without a secret, `holdfast api` rejects requests for other host names', async () => {
       const request = get(`${url}?name=a`, { headers: { host: 'example.com' } });
       const [response] = await once(request, 'response');
       expect(response.resume().statusCode).toBe(403);

@@ -67,7 +67,7 @@ for (const [title, programs, start] of BACKENDS) {
     }
 
     test.each(['exclusive', 'shared'] as const)(
-      'a holder is notified of a waiter in %s mode before it would read again',
+      'a holder is notified of a waiter in %s mode without having to poll',
       async (mode) => {
         const grant = await lockClient.acquire(`wanted-${mode}`);
         const wanted = grant.wanted();
@@ -78,7 +78,7 @@ for (const [title, programs, start] of BACKENDS) {
       },
     );
 
-    test('Web Locks: readers of two processes share a lock, and a writer waits until it is cancelled', async () => {
+    test("Web Locks: readers in two processes share a lock, and a writer waits until it's canceled", async () => {
       const [locks, name, cancel] = [webLocks(lockClient), '/read\0', new AbortController()];
       await peer('hold', name, 'shared');
       expect(await locks.request(name, { mode: 'shared' }, (lock) => lock.name)).toBe(name);
@@ -106,7 +106,7 @@ for (const [title, programs, start] of BACKENDS) {
     });
 
     test.each([
-      ['a guard refuses the process whose lock was stolen', true, ['stale-token', 'thief']],
+      ['a guard rejects the process whose lock was stolen', true, ['stale-token', 'thief']],
       ['control: if the thief bypasses the guard, its write is lost', false, ['written', 'peer']],
     ])('Web Locks: %s', async (_, isGuarded, expected) => {
       const folder = temporaryDirectory();
@@ -125,7 +125,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect([late, readFileSync(file, 'utf8')]).toEqual(expected);
     });
 
-    test('a guard accepts the grant of an owner across renewals, until the next owner has come', async () => {
+    test("a guard accepts an owned lock's grant across renewals until the next owner arrives", async () => {
       await using files = await guardFiles(temporaryDirectory(), {
         locks: lockClient,
         lock: 'cart',

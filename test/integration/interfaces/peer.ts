@@ -16,7 +16,7 @@ const ACTIONS = {
         .request(name, { mode }, ({ grant }) => new Promise(() => resolve(String(grant))))
         .catch(reject);
     }),
-  /** The grant is text, so only the guard can refuse it. */
+  /** The grant is serialized, so only the guard can tell that it's stale. */
   async write(folder: string, lock: string, grant: string) {
     await using files = await guardFiles(folder, { lock, kind: 'read-write-lock' });
     await files.withFence(grant, (dir) => dir.write('file', 'peer'));

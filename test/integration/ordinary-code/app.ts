@@ -31,10 +31,16 @@ export interface App {
   wrapIn(library: (typeof LIBRARIES)[number] | 'fastq', concurrency?: number): Wrap;
 }
 
-/** These keep each task's async context. fastq doesn't: a queued task runs in the context of the one before it. */
+/**
+ * These libraries preserve each task's async context. fastq doesn't, because it runs a queued task
+ * in the previous task's context.
+ */
 export const LIBRARIES = ['plain code', 'p-limit', 'p-queue', 'RxJS', 'knex.transaction'] as const;
 
-/** Starts a server for this file. The result gives a test its own database. */
+/**
+ * Starts a server for the calling test file. Returns a function that gives each test its own
+ * database.
+ */
 export function usePostgres(): (context: TestContext) => Promise<App> {
   let server: Postgres;
   let databases = 0;

@@ -19,7 +19,7 @@ import { times } from './app.ts';
 
 interface Shop {
   readonly holdfast: Holdfast<unknown>;
-  /** Inserts a row under the lock for its ID. */
+  /** Inserts a row while holding the lock for its ID. */
   sell(id: number): Promise<unknown>;
   countSales(): Promise<number>;
 }
@@ -56,7 +56,7 @@ const SETUPS: Setup[] = [
   },
 ];
 
-/** Returns the server's URL. */
+/** Waits for a server to start, stops it after the test, and returns its URL. */
 async function start(starting: Promise<{ url: string; stop(): Promise<unknown> }>) {
   const server = await starting;
   onTestFinished(async () => void (await server.stop()));
@@ -120,7 +120,7 @@ for (const { name, canRun, open } of SETUPS) {
     });
 
     // Unlike an outer `withLock`, this doesn't use a lock before the burst, so the burst also has to set everything up.
-    test('the same goes for 6,000 calls inside another callback', async () => {
+    test('a leader stays the leader through 6,000 calls inside another callback, and none of them fails', async () => {
       const shop = await open();
       const leadership = await shop.holdfast.election('poller').campaign();
       expect(await shop.holdfast.withIdempotencyKey('all', () => burst(shop, 6_000))).toEqual([]);

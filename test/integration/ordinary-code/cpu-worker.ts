@@ -8,14 +8,14 @@ export interface Settings {
   readonly address: string;
   readonly pages: number;
   readonly stepMs: number;
-  /** Where the handler computes. */
+  /** The point at which the handler does its computation. */
   readonly shape:
     | 'before the commit'
     | 'after a download'
     | 'while the pool is busy'
     | 'inside the commit'
     | 'before returning';
-  /** Only defines the job when it gets a message. */
+  /** If true, the replica doesn't define the job until it gets a message. */
   readonly isStandby?: boolean;
 }
 

@@ -1,4 +1,7 @@
-/** The order of calls, and their progress, when the pool is behind or one of its connections stops responding. */
+/**
+ * Tests the order and progress of calls when the pool is backed up or one of its connections stops
+ * responding.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest';
@@ -82,7 +85,7 @@ function promptly<T>(call: Promise<T>): Promise<T> {
 }
 
 describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on %s', (backend) => {
-  test('calls for one lock run in order while other calls keep the pool behind', async (context) => {
+  test('calls for one lock run in order while other calls keep the pool backed up', async (context) => {
     const { holdfast } = await openTwo(context, backend);
     const backlog = times(100, (at) => holdfast.withLock(`other/${at}`, () => sleep(300)));
     const order: number[] = [];
@@ -119,7 +122,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     expect(order).toEqual([1, 2, 3, 4]);
   });
 
-  test("a free lock doesn't wait behind a busy one after the pool has caught up", async (context) => {
+  test("a call for an uncontended lock doesn't wait behind calls for a busy one after the pool recovers", async (context) => {
     const { holdfast, other, exhaust } = await openTwo(context, backend);
     const grant = await other.locks.acquire('hot');
     const free = await exhaust();
@@ -140,7 +143,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     }
   });
 
-  test('every call finishes although one connection attempt hangs', async (context) => {
+  test('every call finishes even if one connection attempt hangs', async (context) => {
     const { holdfast, hangNextConnect } = await openTwo(context, backend);
     const [isInside, isFreed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const slow = holdfast.withLock('slow', () =>
@@ -153,7 +156,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await slow;
   });
 
-  test('a call whose `begin` goes unanswered frees its lock and finishes on another connection', async (context) => {
+  test('a call whose `begin` gets no response frees its lock and finishes on another connection', async (context) => {
     const { holdfast, other, silenceNext } = await openTwo(context, backend);
     const isSent = silenceNext(/^begin.*stock/s);
     const call = holdfast.withLock('stock', selectOne);
@@ -161,7 +164,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await promptly(Promise.all([call, other.withLock('stock', selectOne)]));
   });
 
-  test("a leader's write finishes on another connection if its `begin` goes unanswered", async (context) => {
+  test("a leader's write finishes on another connection if its `begin` gets no response", async (context) => {
     const { holdfast, silenceNext } = await openTwo(context, backend);
     await holdfast.election('poller').run(async (leadership) => {
       const isSent = silenceNext(/^begin.*poller/s);
@@ -169,7 +172,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     });
   });
 
-  test('a call whose commit goes unanswered frees its lock, and reports an unknown outcome', async (context) => {
+  test('a call whose commit gets no response frees its lock, and reports an unknown outcome', async (context) => {
     const { holdfast, other, silenceNext } = await openTwo(context, backend);
     const isSent = silenceNext(/holdfast_callback; commit/);
     const call = holdfast.withLock('stock', selectOne).catch((error) => error);

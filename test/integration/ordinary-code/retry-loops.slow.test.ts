@@ -1,4 +1,7 @@
-/** Jobs whose writes keep failing, with default settings. They must fail or be reported, and never retry in silence. */
+/**
+ * Tests jobs whose writes keep failing, with default settings. They must fail or be reported, and
+ * never retry silently.
+ */
 import { describe, type TestContext, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { diagnose } from '../../../packages/holdfast/src/operator/diagnosis/diagnose.ts';

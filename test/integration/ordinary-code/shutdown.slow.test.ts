@@ -1,6 +1,7 @@
 /**
- * Deployments while a job sends emails and swallows their errors. A guard that's draining holds back the `closed` errors of
- * every guard in the process, so these tests run one at a time.
+ * Tests deployments during a job that sends emails and swallows their errors. A guard that's
+ * draining holds back the `closed` errors of every guard in the process, so these tests run one at
+ * a time.
  */
 import { describe, type TestContext, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
@@ -61,7 +62,7 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
   };
 
   test.for(Object.entries(ENDINGS))(
-    'the next replica sends the emails that a shutdown without drain rejected, although the handler %s',
+    'the next replica sends the emails that were rejected by a shutdown without a drain, even though the handler %s',
     async ([, end], context) => {
       const { app, old, next, mailer } = await setUp(context);
       const define = ({ holdfast }: Replica) =>

@@ -67,7 +67,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
       });
   }
 
-  test('with fsync off, each call names the option that it takes', async () => {
+  test("with fsync off, each call's error names the option that allows it", async () => {
     await using emulation = await emulate(POSTGRES_PLATFORMS['fsync off']!);
     const pool = openPool(emulation.url);
     await expectRejection(
@@ -84,14 +84,14 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('Turn on fsync');
   });
 
-  test('Neon is refused if commits do not wait for its storage', async () => {
+  test("Neon is rejected if commits don't wait for its storage", async () => {
     await using neon = await emulate(POSTGRES_PLATFORMS.Neon!);
     await neon.server.psql('alter role app set synchronous_commit = local');
     await expectRejection(createPostgresHoldfast(openPool(neon.url)), /synchronous_commit/);
   });
 
   test.each([
-    ['a sleep keeps the epoch', 'a1', true],
+    ['a suspension keeps the epoch', 'a1', true],
     ['a restore begins a new epoch', 'b2', false],
   ])('on Neon, %s', async (_, timeline, isSame) => {
     await using neon = await emulate(POSTGRES_PLATFORMS.Neon!);
@@ -102,7 +102,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     };
     const before = await readEpoch();
     await neon.server.psql(`alter database postgres set neon.timeline_id = '${timeline}'`);
-    // A crash empties the unlogged tables, as each start on Neon does.
+    // A crash empties the unlogged tables, which Neon does on every start.
     await killServer(neon.server);
     await using _restarted = await neon.server.restart();
     expect((await readEpoch()) === before).toBe(isSame);
@@ -114,7 +114,7 @@ const PGLITE = { timeout: 280_000 };
 
 test("PGlite can be guarded, but can't store locks", PGLITE, async () => {
   await using lite = await PGlite.create();
-  // One connection is the pool's, and `connect` needs another.
+  // The pool takes one connection, and `connect` needs another.
   const server = new PGLiteSocketServer({ db: lite, port: 0, maxConnections: 2 });
   await server.start();
   const pool = new pg.Pool({
@@ -163,8 +163,11 @@ test("PGlite can be guarded, but can't store locks", PGLITE, async () => {
 test.skipIf(!installed('mariadbd')).each([
   ['8.0.40-Vitess', /is Vitess.*Use MySQL/],
   ['8.0.11-TiDB-v7.5.1', /is TiDB.*Use MySQL/],
-])('a MySQL of the version %s is refused by name', async (version, refusal) => {
-  await using server = await startMysql('MariaDB', [`--version=${version}`]);
-  const pool = mysql.createPool(server.url);
-  await expectRejection(createMysqlHoldfast(pool), refusal).finally(() => pool.end());
-});
+])(
+  'MySQL version %s is rejected with an error that names the product',
+  async (version, refusal) => {
+    await using server = await startMysql('MariaDB', [`--version=${version}`]);
+    const pool = mysql.createPool(server.url);
+    await expectRejection(createMysqlHoldfast(pool), refusal).finally(() => pool.end());
+  },
+);

@@ -64,14 +64,17 @@ test.each([
   [{ VERCEL: '1', VERCEL_URL: 'a' }, false],
   [{ VERCEL_URL: 'a', VERCEL_REGION: 'dev1' }, false],
   [{ VERCEL_URL: 'a', VERCEL_REGION: 'fra1' }, true],
-])('with the variables %j the default is %s, and the option overrules it', (env, expected) => {
-  vi.unstubAllEnvs();
-  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
-  expect(isServerless({})).toBe(expected);
-  expect(isServerless({ serverless: !expected })).toBe(!expected);
-});
+])(
+  'with the environment variables %j the default is %s, and the option overrides it',
+  (env, expected) => {
+    vi.unstubAllEnvs();
+    for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+    expect(isServerless({})).toBe(expected);
+    expect(isServerless({ serverless: !expected })).toBe(!expected);
+  },
+);
 
-test('what needs a running process or one machine is refused', async () => {
+test('rejects features that need a long-running process or a single machine', async () => {
   await expect(connect('memory:', { releaseInBackground: true })).rejects.toMatchObject(
     UNSUPPORTED,
   );
@@ -84,7 +87,7 @@ test('what needs a running process or one machine is refused', async () => {
 });
 
 test.each(['wait', 'work'])(
-  'a call that is cancelled in its %s awaits a slow release',
+  "a call that's canceled during its %s waits for a slow release to finish",
   async (phase) => {
     await using backend = faultyBackend(openMemoryBackend());
     await using locks = await connect(backend);
@@ -197,7 +200,7 @@ test.skipIf(!installed(...SERVERS.Redis.commands))(
   },
 );
 
-describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
+describe.skipIf(!installed(...postgresCommands))('holdfast in a serverless function', () => {
   let server: Postgres;
   beforeAll(async () => {
     server = await startPostgres();
@@ -232,7 +235,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
 
   test.each([
     ["doesn't claim other processes' jobs", undefined, ['own']],
-    ['control: a server takes them', false, ['other', 'own']],
+    ["control: a server claims other processes' jobs", false, ['other', 'own']],
   ])('%s', async (_, serverless, expected) => {
     const { holdfast, log } = await open({ serverless });
     const ids: string[] = [];
@@ -245,7 +248,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
   });
 
   test.each(['alone', 'in a job'])(
-    'a cancelled effect saves its answer first: %s',
+    'a canceled effect saves its response before it rejects: %s',
     async (where) => {
       const { holdfast } = await open();
       const stop = new AbortController();
@@ -264,14 +267,14 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     },
   );
 
-  test('a job that fails beside its running effect saves the answer first', async () => {
+  test("a job that fails while its effect is running saves the effect's response first", async () => {
     const { holdfast } = await open();
     const failure = Promise.withResolvers<never>();
     const call = (): Promise<number> => {
       failure.reject(new Error('own'));
       return pause(300, 7);
     };
-    // With retries, `run` would go on to the next attempt.
+    // With retries, `enqueueAndWait` would continue with the next attempt.
     const jobs = holdfast.defineJob(
       'a',
       (_, job) => Promise.all([job.effect('pay', call), failure.promise]),
@@ -285,7 +288,7 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     expect(await holdfast.effects.get('pay')).toMatchObject({ state: 'completed' });
   });
 
-  test('awaits the whole of a job with atMostOnce', async () => {
+  test('waits for an atMostOnce job to finish, even if the caller aborts', async () => {
     const { holdfast } = await open();
     const stop = new AbortController();
     const jobs = holdfast.defineJob(
@@ -302,13 +305,13 @@ describe.skipIf(!installed(...postgresCommands))('db in a function', () => {
     expect(await jobs.get('a')).toMatchObject({ state: 'completed' });
   });
 
-  test('refuses a worker and a schedule', async () => {
+  test('refuses to start a worker or a schedule', async () => {
     const { holdfast } = await open();
     expect(() => holdfast.defineJob('a', () => {}, { worker: true })).toThrow('worker: false');
     expect(() => holdfast.schedule('b', '0 2 * * *', work)).toThrow('awaits holdfast.runDueJobs()');
   });
 
-  test('hands its job over when the last caller has given up', async () => {
+  test('hands a job back to the queue when its last caller gives up', async () => {
     const { holdfast } = await open();
     const hasCommitted = Promise.withResolvers<AbortSignal>();
     const jobs = holdfast.defineJob(
