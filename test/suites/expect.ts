@@ -30,16 +30,17 @@ export function expectEqual(actual: unknown, expected: unknown, what = 'the valu
 }
 
 /**
- * Expects that `work` rejects with a HoldfastError with one of these codes, and returns the error.
+ * Checks that a promise rejects with a `HoldfastError` that has one of these codes, and returns the
+ * error.
  */
 export async function expectError(
-  work: Promise<unknown>,
+  promise: Promise<unknown>,
   codes: ErrorCode | readonly ErrorCode[],
   outcome?: Outcome,
 ): Promise<HoldfastError> {
   const wanted = typeof codes === 'string' ? [codes] : codes;
-  const error = await work.then(
-    (answer) => fail(`expected ${wanted.join(' or ')}, got the answer ${show(answer)}`),
+  const error = await promise.then(
+    (result) => fail(`expected ${wanted.join(' or ')}, got the result ${show(result)}`),
     (reason: unknown) => reason,
   );
   if (error instanceof ExpectationError) throw error;

@@ -30,7 +30,10 @@ export function changeResults(
   });
 }
 
-/** Recognizes only a copy of the batch that has arrived last, and applies any other one. */
+/**
+ * Plants a bug where the backend only recognizes a duplicate of the latest batch, and applies older
+ * batches again.
+ */
 export function ignoreNumbers(backend: Backend): Backend {
   const last = new Map<SessionId, { readonly given: number; readonly number: number }>();
   return override(backend, {

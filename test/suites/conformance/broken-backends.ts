@@ -31,7 +31,7 @@ const PARTS = {
     checkConcurrentHistories({ open, seed: 1, histories: 300 }),
 };
 
-/** Returns the parts of the suite that should find the bug, and do not. */
+/** Returns the parts of the conformance suite that should have caught the bug but didn't. */
 export async function findBlindParts({ plant, parts }: BrokenBackend): Promise<Part[]> {
   const open: OpenBackendFixture = async () => {
     const fixture = await openMemory();
@@ -77,7 +77,10 @@ function droppingNotices(state: 'held' | 'ended'): Plant {
     });
 }
 
-/** Correct for one request at a time. */
+/**
+ * Checks a record's version and writes it in two steps, which only goes wrong under concurrent
+ * requests.
+ */
 function checkingBeforeWriting(backend: Backend): Backend {
   return override(backend, {
     async apply(batch) {
@@ -101,26 +104,28 @@ function foundBy(parts: readonly Part[], bugs: Readonly<Record<string, Plant>>):
 
 export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
   ...foundBy(['cases', 'histories', 'concurrent'], {
-    'a write ignores its holds': changing('write', () => ({ holds: [] })),
+    'a write ignores the locks that it requires': changing('write', () => ({ holds: [] })),
     'a write ignores that a key must be absent': changing('write', ({ expect }) => ({
       expect: expect.filter(({ version }) => version > 0),
     })),
-    'a lock request that may not wait joins the queue': changing('request', () => ({ wait: true })),
-    'a lock request joins only its first queue': changing('request', ({ names }) => ({
+    'a lock request joins the queue although it asked not to wait': changing('request', () => ({
+      wait: true,
+    })),
+    'a request for several locks only joins the first queue': changing('request', ({ names }) => ({
       names: names.slice(0, 1),
     })),
-    'tokens do not always rise': (backend) =>
+    "tokens don't always increase": (backend) =>
       changeResults(backend, (result) =>
         result.type === 'requested' ? { ...result, token: result.token | 1 } : result,
       ),
   }),
   ...foundBy(['cases', 'histories'], {
     'a late batch is applied': ignoreNumbers,
-    'ephemeral records stay': changing('write', ({ changes }) => ({
+    'ephemeral records outlive their session': changing('write', ({ changes }) => ({
       changes: changes.map(({ key, value }) => ({ key, value })),
     })),
-    'a break drops its note': changing('break', () => ({ note: '' })),
-    'all permits are told the same slot': (backend) =>
+    'a forced release drops its note': changing('break', () => ({ note: '' })),
+    'all semaphore permits get the same slot': (backend) =>
       changeResults(backend, (result) => {
         if (result.type !== 'requested') return result;
         return {
@@ -132,8 +137,8 @@ export const BROKEN_BACKENDS: readonly BrokenBackend[] = [
       }),
     'an ended session can be renewed': (backend) =>
       override(backend, { renew: (session) => backend.renew(session).catch(() => {}) }),
-    'a waiter is not told of its turn': droppingNotices('held'),
-    'a holder is not told of a break': droppingNotices('ended'),
+    "a waiter isn't notified when it gets the lock": droppingNotices('held'),
+    "a holder isn't notified of a forced release": droppingNotices('ended'),
     'followers miss deletes': changingUpdates((update) => [{ ...update, deleted: [] }]),
   }),
   ...foundBy(['cases'], {

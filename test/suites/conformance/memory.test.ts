@@ -1,13 +1,15 @@
+/** Runs the backend conformance suite on the in-memory backend. */
+
 import { describe, expect, it } from 'vitest';
 import { backendSuite } from '../../../packages/holdfast/src/testing/backend/suite.ts';
 import { openMemory } from './memory.ts';
 
-describe('memory keeps the backend contract', () => {
+describe('the in-memory backend conforms to the backend contract', () => {
   for (const { name, run } of backendSuite({ open: openMemory })) it(name, run);
 });
 
 it.each([{ histories: 0 }, { seed: Number.NaN }])(
-  'the suite refuses %o, with which no history would run',
+  'backendSuite rejects %o, because no history would run',
   (options) => {
     expect(() => backendSuite({ open: openMemory, ...options })).toThrow(/must be a whole number/);
   },

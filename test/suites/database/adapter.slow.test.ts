@@ -1,3 +1,5 @@
+/** Runs the database suite through a custom adapter that wraps `pg`. */
+
 import type pg from 'pg';
 import { describe } from 'vitest';
 import { pgAdapter, type Sql } from '#support/guards/databases.ts';

@@ -1,3 +1,5 @@
+/** Runs the database suite with the libraries that pass transactions implicitly. */
+
 import { describe } from 'vitest';
 import { IMPLICIT_ORMS } from '#support/orms/implicit.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';

@@ -1,3 +1,5 @@
+/** Runs the database suite on MongoDB. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { MONGO_CLIENTS, startMongoShop } from './mongodb.ts';

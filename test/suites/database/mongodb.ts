@@ -8,7 +8,10 @@ import type { DatabaseClient, OpenClient, Server } from './pair.ts';
 
 const SLEEP = 'sleep(60000)';
 const RAISE = { $inc: { n: 1 } };
-/** Each copy of the driver counts its ids by itself, so they do not give the order of the sales. */
+/**
+ * Numbers the sales in order. ObjectIds can't do that, because each copy of the driver has its own
+ * counter.
+ */
 let sales = 0;
 let admin: MongoClient;
 
@@ -28,7 +31,7 @@ const openDriver: OpenClient = async (url, maxPoolSize) => {
     countSales: (tx, seat) => db.collection('sales').countDocuments({ seat }, on(tx)),
     raise: (tx, name) => db.collection('counters').updateOne({ name }, RAISE, on(tx)),
     sleep: (tx, seat) => db.collection('sales').findOne({ seat, $where: SLEEP }, on(tx)),
-    transact: (work) => client.withSession((session) => session.withTransaction(work)),
+    transact: (callback) => client.withSession((session) => session.withTransaction(callback)),
     close: () => client.close(),
   };
 };
@@ -51,7 +54,7 @@ function mongooseClient(hasStorage: boolean): OpenClient {
       countSales: async (tx, seat) => await Sale.countDocuments({ seat }, on(tx)),
       raise: async (tx, name) => await Counter.updateOne({ name }, RAISE, on(tx)),
       sleep: async (tx, seat) => await Sale.findOne({ seat, $where: SLEEP }, null, on(tx)),
-      transact: (work) => mongoose.connection.transaction(work),
+      transact: (callback) => mongoose.connection.transaction(callback),
       close: () => mongoose.disconnect(),
     };
   };
@@ -81,5 +84,5 @@ export async function startMongoShop({ hasLogin = true } = {}): Promise<Server> 
 export const MONGO_CLIENTS: Record<string, OpenClient> = {
   mongodb: openDriver,
   Mongoose: mongooseClient(false),
-  'Mongoose with its storage': mongooseClient(true),
+  'Mongoose with AsyncLocalStorage': mongooseClient(true),
 };

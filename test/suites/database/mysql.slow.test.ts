@@ -1,3 +1,5 @@
+/** Runs the database suite on MySQL. */
+
 import { describe } from 'vitest';
 import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import { installed } from '#support/servers/daemon.ts';

@@ -1,3 +1,5 @@
+/** Runs the database suite on PostgreSQL. */
+
 import { describe } from 'vitest';
 import { ORMS } from '#support/orms/clients.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';

@@ -1,8 +1,10 @@
+/** Checks that the database reference matches the features that the suite skips. */
+
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { LACKS } from './pair.ts';
 
-test('the reference has a row for all that a database skips in the suite, and no other', () => {
+test('the database reference lists exactly the features that the suite skips', () => {
   const page = readFileSync('docs/reference/databases.md', 'utf8');
   const section = page.split(/^## /m).find((one) => one.startsWith('Where databases differ'))!;
   const rows = [...section.matchAll(/^\| (.+?) \| (.+?) \|/gm)].slice(1);

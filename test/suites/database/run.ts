@@ -28,7 +28,8 @@ import {
 import { type Case, type Guard, nothing, POOL_SIZE, type Scene } from './scene.ts';
 
 const CASES = [
-  // These come before any connection is cut, because postgres.js 3 would report that error to the application's next transaction.
+  // The pool cases have to run before any connection is cut, because postgres.js 3 would report
+  // that error to the application's next transaction.
   POOL_CASES,
   CALLBACK_CASES,
   NAME_CASES,

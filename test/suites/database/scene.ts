@@ -21,17 +21,17 @@ export interface Scene {
   readonly tracksChanges: boolean;
   readonly canJoin: boolean;
   readonly server: Server;
-  /** The URL of the backend. */
+  /** The URL of the lock backend. */
   readonly locksUrl: string;
-  /** Names of locks, in sorted order. `a` is also the name of the seat. */
+  /** Lock names, in sorted order. `a` is also the name of the seat. */
   readonly a: string;
   readonly b: string;
   readonly c: string;
-  /** Makes work that sells the seat. */
+  /** Returns a transaction callback that sells the seat to `customer`. */
   selling(customer: string): (tx: unknown) => unknown;
   sell(tx: unknown, customer: string): unknown;
   expectSales(...customers: string[]): Promise<void>;
-  /** Another process: it shares neither pool nor client with `holdfast`. */
+  /** Emulates another process, with its own pool and lock client. */
   readonly other: Pick<Scene, 'holdfast' | 'locks' | 'selling'>;
   /** Opens another guard on the same client, and closes it when the case finishes. */
   open(options: HoldfastOptions): Promise<Guard>;
@@ -43,11 +43,17 @@ export interface Case {
   run(scene: Scene): Promise<void>;
 }
 
-/** Two concurrent transactions, the spare connection, and the one that a worker keeps if the client hides its settings. */
+/**
+ * Enough for two concurrent transactions, the spare connection, and the connection that a worker
+ * keeps if the client hides its settings.
+ */
 export const POOL_SIZE = 4;
-export const FAILURE = new Error('the work has failed');
+export const FAILURE = new Error('The callback failed.');
 export const YEARLY = '0 0 1 1 *';
-/** Long enough for a slow machine, and shorter than `sleep` and than the limits of the servers. */
+/**
+ * A wait that's long enough for a slow machine, but shorter than `DatabaseClient.sleep` and the
+ * servers' own timeouts.
+ */
 export const SOON = { waitTimeout: '30s' } as const;
 
 export function nothing(): void {}

@@ -77,7 +77,7 @@ export async function startPostgresShop(): Promise<Server> {
   };
 }
 
-/** `prove orms` sets the environment variable to run on MySQL instead of MariaDB. */
+/** Starts MariaDB, or MySQL if `HOLDFAST_TEST_MYSQL` asks for it, as it does in `prove orms`. */
 export async function startMysqlShop(): Promise<Server> {
   const server = await startMysql(
     process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB',

@@ -1,3 +1,5 @@
+/** Runs the database suite on SQLite with both drivers. */
+
 import { DatabaseSync } from 'node:sqlite';
 import type Database from 'better-sqlite3';
 import { describe } from 'vitest';

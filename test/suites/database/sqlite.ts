@@ -9,7 +9,7 @@ import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/i
 import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
 import type { OpenClient, Server } from './pair.ts';
 
-const unused = () => assert.fail('only work that awaits needs this');
+const unused = () => assert.fail('Only async callbacks need this.');
 
 /** Opens a connection. The fixtures only use methods that both drivers have. */
 type Connect = (path: string) => Database.Database;
@@ -23,10 +23,10 @@ export function sqliteClient(connect: Connect = connectBetterSqlite): OpenClient
         (await createHoldfast(() => connect(path), options)) as Holdfast<Database.Database>,
       sell: (tx, { seat, customer }) =>
         (tx as Database.Database).prepare('insert into sales values (?, ?)').run(seat, customer),
-      async transact(work) {
+      async transact(callback) {
         const own = connect(path);
         own.exec('begin immediate');
-        await work(own)
+        await callback(own)
           .then(() => own.exec('commit'))
           .finally(() => own.close());
       },

@@ -1,13 +1,13 @@
 /**
- * Everything that a sequence can do. An action starts its call and returns right away, so the call
- * overlaps with the actions after it. To add an action, add an entry to `ACTIONS`.
+ * The actions that a random sequence can take. An action starts its call and returns right away, so
+ * the call overlaps with later actions. To add an action, add an entry to `ACTIONS`.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import type { EnqueueOptions } from '../../../packages/holdfast/src/index.ts';
 import { addResponse, describeEffect, findEffect, SCHEDULE, startReplica } from './application.ts';
 import { completionsOf } from './facts.ts';
-import type { Call, Effect, Enqueue, Job, Listed, Operation, Write } from './history.ts';
+import type { Effect, Enqueue, Job, Listed, Operation, RecordedCall, Write } from './history.ts';
 import * as inputs from './inputs.ts';
 import { HOUR_MS, type JobInput, MINUTE_MS, type Mix, MONTH_MS } from './inputs.ts';
 import { START_MS, type Trap } from './simulation.ts';
@@ -16,7 +16,10 @@ import type { Host, Replica, World } from './world.ts';
 export interface Context {
   readonly world: World;
   readonly replica: Replica;
-  /** Call this once the action has had an effect. An action that finds nothing to act on isn't counted. */
+  /**
+   * Call this once the action has had an effect. An action that finds nothing to act on isn't
+   * counted.
+   */
   readonly count: () => void;
 }
 
@@ -38,7 +41,10 @@ export interface Action<Input = never> {
   readonly topic: Topic;
   readonly weight: number;
   readonly input: (mix: Mix) => fc.Arbitrary<unknown>;
-  /** No events run until this has settled, so it must not await a call. */
+  /**
+   * Starts the action. The simulation is paused until the result settles, so awaiting a Holdfast
+   * call here would hang.
+   */
   run(context: Context, input: Input): unknown;
 }
 
@@ -132,7 +138,10 @@ export const ACTIONS: Record<string, Action> = {
     (context, input) => operateOnJob(context, { kind: 'restart', ...input }),
   ),
 
-  /** `onFailure` usually commits within milliseconds, so an action at a random time would rarely meet it. */
+  /**
+   * Waits for a job to fail before acting, because `onFailure` usually commits within milliseconds
+   * and an action at a random time would rarely overlap with it.
+   */
   'operate on the next job that is failing': action(
     ['failure', 2],
     fc.record({
@@ -154,7 +163,8 @@ export const ACTIONS: Record<string, Action> = {
   'strike the next worker whose job gives up': action(
     ['failure', 2],
     fc.record({
-      // The worker records the failure, takes the job again, and then runs `onFailure` in a transaction.
+      // After a job gives up, its worker makes three writes that a fault can hit: it records the
+      // failure, claims the job again, and runs `onFailure` in a transaction.
       at: fc.constantFrom(
         { writesLeft: 1, isForTransaction: true },
         { writesLeft: 1, isForTransaction: true },
@@ -222,7 +232,8 @@ export const ACTIONS: Record<string, Action> = {
     (context, input) => {
       const { effects } = context.world.history;
       const resolveOne = ({ items }: { items: readonly { id: string }[] }) => {
-        // The list leaves out completed effects, whose responses can sometimes be corrected.
+        // `effects.list` omits completed effects, but an operator can sometimes still correct their
+        // responses, so fall back to all effects.
         const listed = effects.filter((effect) => items.some(({ id }) => id === effect.id));
         const effect = pick(listed.length > 0 ? listed : effects, input.back);
         return effect && resolveEffect(context, effect, (actions) => pick(actions, input.choice));
@@ -269,7 +280,8 @@ export const ACTIONS: Record<string, Action> = {
         covers,
         isForced: options.includeOrdered,
       });
-      // `triggerAndWait` imports a module, which takes real time. We wait for that with a later import.
+      // `triggerAndWait` imports a module, which takes real time. Awaiting a second import gives
+      // the first one time to finish.
       await nextTurn();
       await import('node:os');
     },
@@ -328,7 +340,8 @@ export const ACTIONS: Record<string, Action> = {
     ['fault', 1],
     (mix) => fc.record({ next: inputs.settings(mix), drain: fc.constantFrom(0, 3_000) }),
     async ({ world, replica, count }, { next, drain }) => {
-      // If no worker had `onFailure` any longer, each job that's owed a call would take minutes to fail.
+      // Don't let a redeploy remove `onFailure`. If no worker had it, each job that's waiting for
+      // it would take minutes to fail.
       const settings = {
         ...next,
         hasOnFailure: next.hasOnFailure || replica.settings.hasOnFailure,
@@ -353,7 +366,7 @@ export const ACTIONS: Record<string, Action> = {
     },
   ),
 
-  /** This is how rows get pruned, since the replicas sweep when they wake up. */
+  /** Skipping ahead also gets rows pruned, because the replicas prune when they wake up. */
   'skip ahead': action(
     ['time', 2],
     fc.constantFrom(2 * MINUTE_MS, 2 * MINUTE_MS, 2 * HOUR_MS, MONTH_MS + HOUR_MS),
@@ -364,7 +377,10 @@ export const ACTIONS: Record<string, Action> = {
   ),
 };
 
-/** Moves in hops that are too short to look like an outage, which saves most of the polls. */
+/**
+ * Advances simulated time in hops, which avoids most polls. Each hop is too short for Holdfast to
+ * mistake it for an outage.
+ */
 export async function letTimePass({ simulation }: World, ms: number): Promise<void> {
   for (let leftMs = ms; leftMs > 0; leftMs -= 2_000) {
     await simulation.run(250);
@@ -377,7 +393,7 @@ export async function skipAhead(world: World, ms: number): Promise<void> {
   await world.simulation.skip(ms);
 }
 
-export function resume(context: Context): Call {
+export function resume(context: Context): RecordedCall {
   const { holdfast } = context.replica;
   return operate(context, 'resume', { kind: 'resume', covers: () => false }, () =>
     holdfast.schedules.resume(SCHEDULE),
@@ -450,7 +466,8 @@ function addJob(
   world: World,
   { sync, orderingKey, uniqueKey, when, script, ...input }: JobInput,
 ): Job {
-  // If the ID were generated, the result of `enqueueMany` wouldn't show which entries were duplicates.
+  // If the ID were generated, the result of `enqueueMany` wouldn't show which entries were
+  // duplicates.
   const id = uniqueKey && input.id === 'generated' ? 'own' : input.id;
   const timing = when && 'runAt' in when ? { runAt: world.simulation.nowMs + when.runAt } : when;
   // A `sync` job shares its payload with others, so its handler can only recognize it by its ID.
@@ -460,7 +477,9 @@ function addJob(
   return world.addJob({ ...identity, ...timing, orderingKey, uniqueKey, script });
 }
 
-/** The jobs in a list have the same type, and different IDs. */
+/**
+ * Adds a list of jobs to the history, making sure that they have the same type and different IDs.
+ */
 function addJobs(world: World, list: readonly JobInput[]): Job[] {
   const [first] = list;
   return list.map((input) => {
@@ -470,7 +489,7 @@ function addJobs(world: World, list: readonly JobInput[]): Job[] {
 }
 
 /** Records the ID that an enqueue returned. That's another job's ID if the unique key was taken. */
-function noteId(world: World, job: Job, { call, id }: { call: Call; id: string }): void {
+function noteId(world: World, job: Job, { call, id }: { call: RecordedCall; id: string }): void {
   job.id ??= id;
   // A transaction's callback may run again, with a different result.
   if (id === job.id) job.duplicates.delete(call);
@@ -543,8 +562,9 @@ function enqueueAndWait({ world, replica, count }: Context, job: Job): void {
 }
 
 /**
- * Unless it would block other writers, the transaction stays open while the next events run. An uncommitted unique key would
- * block them, so a transaction with such a key waits before it enqueues instead, which leaves it with an outdated snapshot.
+ * Enqueues jobs in a transaction, and keeps it open while later events run unless that would block
+ * other writers. An uncommitted unique key would block them, so a transaction with one waits before
+ * it enqueues, which also gives it an outdated snapshot.
  */
 async function enqueueInTransaction(
   { world, replica, count }: Context,
@@ -567,24 +587,30 @@ async function enqueueInTransaction(
       noteOpen();
     });
   };
-  const call: Call & { done: Promise<unknown> } = world.call(replica, label, async (own) => {
-    await database.client.transact(async (tx) => {
-      await world.write(tx, write, undefined);
-      await database.takeSnapshot(tx);
-      if (hasUniqueKey) await stayOpen();
-      // Holdfast may look for a key's job on another connection.
-      const { ids } = await world.network.bypass(replica.process, async () =>
-        replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx }),
-      );
-      for (const [at, job] of jobs.entries()) noteId(world, job, { call: own, id: ids[at]! });
-      if (jobs.some((job) => job.duplicates.has(own))) world.count('uniqueKey: tx has a duplicate');
-      if (!hasUniqueKey) await stayOpen();
-      count();
-      if (ending === 'roll back') rollBack();
-    });
-    Object.assign(call, { created: true });
-    await world.readRows({ isForced: true });
-  });
+  const call: RecordedCall & { done: Promise<unknown> } = world.call(
+    replica,
+    label,
+    async (own) => {
+      await database.client.transact(async (tx) => {
+        await world.write(tx, write, undefined);
+        await database.takeSnapshot(tx);
+        if (hasUniqueKey) await stayOpen();
+        // Bypass the simulated network, because Holdfast may use a second connection to look up the
+        // job that has a unique key.
+        const { ids } = await world.network.bypass(replica.process, async () =>
+          replica.types[jobs[0]!.name].enqueueMany(jobs.map(toEntry), { tx }),
+        );
+        for (const [at, job] of jobs.entries()) noteId(world, job, { call: own, id: ids[at]! });
+        if (jobs.some((job) => job.duplicates.has(own)))
+          world.count('uniqueKey: tx has a duplicate');
+        if (!hasUniqueKey) await stayOpen();
+        count();
+        if (ending === 'roll back') rollBack();
+      });
+      Object.assign(call, { created: true });
+      await world.readRows({ isForced: true });
+    },
+  );
   for (const job of jobs) job.enqueues.push(call);
   await Promise.race([isOpen, call.done]);
 }
@@ -593,7 +619,10 @@ function rollBack(): never {
   throw new Error('rolled back');
 }
 
-/** Whether a caller can enqueue this job again. Its first call must have settled, and no other job may use its ID. */
+/**
+ * Whether a caller can enqueue this job again. Its first call must have settled, and no other job
+ * may use its ID.
+ */
 function canRepeat({ id, label, run, enqueues }: Job): boolean {
   return id === label && run === undefined && enqueues[0]!.status !== 'pending';
 }
@@ -611,13 +640,16 @@ function pick<T>(candidates: readonly T[], back: number): T | undefined {
   return candidates.at(-1 - (back % candidates.length));
 }
 
-/** The action counts if the call succeeds, unless it reports that it changed 0 jobs. */
+/**
+ * Makes an operator's call and records it. The action is only counted if the call succeeds and
+ * doesn't report that it changed 0 jobs.
+ */
 function operate(
   { world, replica, count }: Context,
   label: string,
   operation: Omit<Operation, 'call'>,
   make: () => Promise<unknown>,
-): Call {
+): RecordedCall {
   const call = world.call(replica, label, async () => {
     const result = await make();
     if (result === 0) return result;
@@ -647,7 +679,7 @@ function operateOnJob(
   );
 }
 
-/** Lists the failed jobs first, as an operator would. */
+/** Lists the failed jobs and then retries them, as an operator would. */
 function retryFailed(
   context: Context,
   filter: { name: Job['name'] },
@@ -672,7 +704,10 @@ function retryFailed(
   jobs.list({ ...filter, state: 'failed' }).then(retry, () => {});
 }
 
-/** The fault only counts once it has struck. */
+/**
+ * Arms a fault for one of the process's next writes. The action is only counted once the fault
+ * strikes.
+ */
 function setTrap(
   { world, replica: { name, process }, count }: Omit<Context, 'replica'> & { replica: Host },
   { text, frozenMs, ...trap }: Omit<Trap, 'spring'> & { text: string; frozenMs: number },

@@ -1,4 +1,7 @@
-/** The user's code: job handlers that follow a script, a schedule, and a provider for effects. */
+/**
+ * The application under test, which consists of scripted job handlers, a schedule, and an emulated
+ * external API (the provider) for effects.
+ */
 import {
   type DatabaseSchedule,
   type EffectCall,
@@ -9,11 +12,11 @@ import {
 } from '../../../packages/holdfast/src/index.ts';
 import type {
   Attempt,
-  Call,
   Effect,
   EffectPlan,
   Job,
   JobWrite,
+  RecordedCall,
   Settings,
   Step,
   Write,
@@ -26,7 +29,10 @@ export const SCHEDULE = 'report';
 const SNOOZE_MS = 3_000;
 const SLEEP_MS = 2_500;
 const EFFECT_TIMEOUT_MS = 2_000;
-/** An idempotent effect makes three requests per attempt, so this is longer than the four attempts that a job gets by default. */
+/**
+ * How many requests fail while the provider is down. An idempotent effect makes three requests per
+ * attempt, so this is longer than the four attempts that a job gets by default.
+ */
 const OUTAGE_REQUESTS = 13;
 
 export async function startReplica(
@@ -38,7 +44,8 @@ export async function startReplica(
   const options = { clock: process, retention: `${settings.retention}ms`, log() {} } as const;
   const holdfast = await world.network.bypass(process, async () => {
     const started = await failIfHung(`Starting ${name}`, world.database.client.guard(options));
-    // These methods load their code on first use, which takes real time. An invalid call gets that over with.
+    // These methods load their code on first use, which takes real time, so trigger the loading now
+    // with an invalid call.
     const groups = [started.jobs, started.effects, started.schedules];
     await Promise.allSettled(groups.map((methods) => methods.list({ waitTimeout: -1 })));
     return started;
@@ -84,7 +91,10 @@ function defineJobs(world: World, host: Host): Replica {
   return { ...host, types, schedule: hasSchedule ? startSchedule(world, host, types) : undefined };
 }
 
-/** Writes a row before it throws, so that we can see whether the row is rolled back. */
+/**
+ * The `onFailure` handler. It writes a row before it may throw, so the model can check that the row
+ * is rolled back.
+ */
 function handleFailure(
   world: World,
   host: Host,
@@ -209,12 +219,18 @@ class Handler {
     const isNew = effect.calls.length === 0;
     this.#attempt.hasUsedEffect ||= !effect.calls.some(({ status }) => status === 'resolved');
     const { settings } = this.#host;
-    const call: Call = { began: world.history.now(), ended: Infinity, settings, status: 'unknown' };
+    const call: RecordedCall = {
+      began: world.history.now(),
+      ended: Infinity,
+      settings,
+      status: 'unknown',
+    };
     effect.calls.push(call);
     const { request, options } = describeEffect(world, this.#host, effect);
     call.value = await this.#running.effect(effect.id, request, options as never);
     call.status = 'resolved';
-    // If the attempt has timed out in the meantime, we can't tell whether the effect completed first.
+    // If the attempt has timed out in the meantime, we can't tell whether the effect completed
+    // first.
     if (isNew && plan.reply === 'responds' && !this.#running.signal.aborted)
       this.#attempt.newEffects.push(world.history.now());
     world.count(`handler: effect ${plan.hasStore ? 'with' : 'without'} store`);
@@ -251,7 +267,7 @@ export function addResponse({ history }: World, effect: Effect): string {
   return value;
 }
 
-/** Returns the arguments for `effect`, which include the provider. */
+/** Returns the arguments for an `effect` call. Its `request` callback emulates the provider. */
 export function describeEffect(world: World, { process }: Host, effect: Effect) {
   const { history } = world;
   const request = async ({ idempotencyKey: key }: EffectCall<null>): Promise<string> => {
@@ -288,7 +304,10 @@ export function describeEffect(world: World, { process }: Host, effect: Effect) 
   return { request, options };
 }
 
-/** Every other run throws once, and some of those give up. A run that commits also enqueues a job, which fails until it's retried. */
+/**
+ * Starts the schedule. About half of its runs throw once, and some of those errors aren't
+ * retryable. A run that commits also enqueues a job, which fails until an operator retries it.
+ */
 function startSchedule(world: World, host: Host, types: Replica['types']): DatabaseSchedule {
   const { history } = world;
   const run = (tx: unknown, { id, scheduledAt }: { id: string; scheduledAt: Date }) => {

@@ -1,4 +1,6 @@
-/** The real databases that the sequences run on. Each is emptied between two sequences. */
+/**
+ * The real databases that the random sequences run on. A database is emptied before each sequence.
+ */
 import type Sqlite from 'better-sqlite3';
 import type { ClientSession, MongoClient } from 'mongodb';
 import type { DatabaseClient, Server } from '../database/pair.ts';
@@ -8,7 +10,10 @@ export interface Database {
   readonly client: DatabaseClient;
   /** True if an open transaction blocks every other write. */
   readonly hasOneWriter: boolean;
-  /** Makes a transaction that has only written so far take its snapshot, if its isolation level has one. */
+  /**
+   * Forces a transaction that hasn't read anything yet to take its snapshot, if its isolation level
+   * uses one.
+   */
   takeSnapshot(tx: unknown): unknown;
   clear(): Promise<unknown>;
   close(): Promise<unknown>;
@@ -20,7 +25,10 @@ interface Kind {
 }
 
 const TABLES = ['jobs', 'workers', 'schedules', 'effects', 'idempotency_keys'];
-/** All processes share a pool. Few connections are ever open, but a crashed process never gives back its share. */
+/**
+ * All simulated processes share one pool. It's large because a crashed process never gives back its
+ * share, although few connections are ever open.
+ */
 const POOL_SIZE = 60;
 
 const KINDS = {

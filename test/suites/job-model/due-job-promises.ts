@@ -1,4 +1,7 @@
-/** The model's promises about `runDueJobs`. All the other promises apply to the jobs that it runs, too. */
+/**
+ * The model's promises about `runDueJobs`. All the other promises apply to the jobs that it runs,
+ * too.
+ */
 import {
   cancelsOf,
   findStoredBy,
@@ -7,9 +10,12 @@ import {
   type Promises,
   ROUND_TRIPS_MS,
 } from './facts.ts';
-import type { Attempt, Call, History } from './history.ts';
+import type { Attempt, History, RecordedCall } from './history.ts';
 
-/** After its timeout, a call still waits for the effects in flight and hands its jobs over. */
+/**
+ * How long `runDueJobs` may run past its timeout, while it waits for in-flight effects and hands
+ * off its jobs.
+ */
 const CLEANUP_MS_MAX = 10_000;
 
 export const DUE_JOB_PROMISES: Promises = {
@@ -65,8 +71,11 @@ export const DUE_JOB_PROMISES: Promises = {
   },
 };
 
-/** When another call first asked this process to run jobs, not counting the calls that this one has cleaned up after. */
-function findNextDemand(history: History, run: Call): number {
+/**
+ * Finds when another call first asked the same process to run jobs. Ignores the calls that `run`
+ * was responsible for cleaning up after.
+ */
+function findNextDemand(history: History, run: RecordedCall): number {
   const waits = [
     ...history.jobs.flatMap((job) => job.waits),
     ...history.operations.filter(({ kind }) => kind === 'trigger').map(({ call }) => call),

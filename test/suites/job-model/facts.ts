@@ -1,6 +1,6 @@
 /**
- * What a history proves about a job. Calls overlap and responses get lost, so some facts are only
- * bounds: `may…` means that the history doesn't rule it out.
+ * Derives facts about a job from a history. Calls overlap and responses get lost, so some facts are
+ * uncertain. A name that starts with `may` means that the history doesn't rule it out.
  */
 import type {
   Enqueue,
@@ -15,7 +15,7 @@ import type {
 
 export type Commit<W = JobWrite> = Write & W & { readonly committed: number };
 
-/** Something happened at an unknown moment between these times. */
+/** A time range that contains an event whose exact time is unknown. */
 export interface Period {
   readonly began: number;
   readonly ended: number;
@@ -26,10 +26,13 @@ export type Promises = Record<string, (history: History) => Iterable<string>>;
 
 /** A job or its `onFailure` handler fails after this many crashes without progress. */
 export const CRASHES_MAX = 5;
-/** Without faults, a few round trips take less than this, even if the simulation hops ahead in between. */
+/**
+ * Without faults, a few round trips take less than this, even if the simulation hops ahead in
+ * between.
+ */
 export const ROUND_TRIPS_MS = 2_500;
 const DEFAULT_RETRIES = 3;
-/** How long a fault's consequences can take to show, counted from its end. */
+/** How long after a fault has ended it can still have visible effects. */
 const AFTERMATH_MS = 5_000;
 
 export function listCommits<Kind extends Write['kind']>(
@@ -58,7 +61,10 @@ export function allCommitsOf(history: History, job: Job): Commit<unknown>[] {
   return commits.sort((a, b) => a.committed - b.committed);
 }
 
-/** What `get` and `list` said about the job. An ID only identifies a job if no other job has used that ID. */
+/**
+ * What `get` and `list` said about the job. An ID only identifies a job if no other job has used
+ * that ID.
+ */
 export function sightingsOf(history: History, job: Job): (Period & Status)[] {
   if (history.jobs.some((other) => other !== job && other.id === job.id)) return [];
   return [
@@ -94,7 +100,10 @@ export function operationsOn(
   });
 }
 
-/** The calls with which an operator asked for this job to run again, even after newer jobs with its key. */
+/**
+ * Lists the operator calls that explicitly asked for this job to run again, even if newer jobs with
+ * its ordering key have already run.
+ */
 export function explicitRetriesOf(history: History, job: Job): Operation[] {
   return operationsOn(history, job, 'retry', 'restart', 'retryFailed').filter(
     ({ kind, isForced }) => kind !== 'retryFailed' || isForced,
@@ -121,7 +130,7 @@ export function creatorsOf(job: Job): Enqueue[] {
   );
 }
 
-/** By when the job was certainly stored. */
+/** Returns the time by which the job was certainly stored. */
 export function findStoredBy(job: Job): number {
   const stored = creatorsOf(job)
     .filter(({ created }) => created)
@@ -165,19 +174,25 @@ export function mayBeRecreated(history: History, job: Job): boolean {
   return expiry < Infinity && creators.some(({ ended }) => ended >= expiry);
 }
 
-/** The jobs whose attempts and commits all belong to one run. */
+/**
+ * Lists the jobs that can't have been pruned and recreated, so all of their attempts and commits
+ * belong to one run.
+ */
 export function listSingleRuns(history: History): Job[] {
   return history.jobs.filter((job) => !mayBeRecreated(history, job));
 }
 
-/** Whether the job certainly came first in line, and was due by the time the other one was enqueued. */
+/**
+ * Whether `job` was certainly enqueued before `other`, and was already due when `other` was
+ * enqueued.
+ */
 export function isAhead(history: History, job: Job, other: Job): boolean {
   const [call, otherCall] = [job.enqueues[0]!, other.enqueues[0]!];
   const stored = findStoredBy(job);
   const due = Math.max(stored + (job.delay ?? 0) + 1, job.runAt ?? 0);
   if (job.delay !== undefined || job.runAt !== undefined) return due < otherCall.began;
   if (call.began !== otherCall.began) return stored < otherCall.began;
-  // They're from one `enqueueMany` call.
+  // Both jobs come from the same `enqueueMany` call, so the order of the list decides.
   if (job.duplicates.has(call)) return false;
   return call.status === 'resolved' && history.jobs.indexOf(job) < history.jobs.indexOf(other);
 }
@@ -195,7 +210,10 @@ export function mayRunOutOfCrashes(history: History, { began, ended }: Period): 
   return faults.length >= CRASHES_MAX;
 }
 
-/** When the job certainly made progress, by saving a checkpoint that it had never saved before. */
+/**
+ * Returns the times when the job certainly made progress by saving a checkpoint that it had never
+ * saved before.
+ */
 export function findNewCheckpoints(history: History, job: Job): number[] {
   const saves = commitsOf(history, job).filter(({ to }) => typeof to === 'number');
   return saves

@@ -1,4 +1,7 @@
-/** The model's promises about `onFailure`. The checks for ordering keys in `promises.ts` cover its commits too. */
+/**
+ * The model's promises about `onFailure`. The checks for ordering keys in `promises.ts` cover its
+ * commits too.
+ */
 import {
   cancelsOf,
   commitsOf,
@@ -89,7 +92,9 @@ export const FAILURE_PROMISES: Promises = {
     }
   },
 
-  *'onFailure is only given up on for a reason'(history) {
+  *'onFailure is only skipped after a forced cancel, repeated crashes, or a missing handler'(
+    history,
+  ) {
     for (const job of listSingleRuns(history)) {
       if (job.script.onFailure === 'keeps throwing') continue;
       for (const { failureHandler, ended } of sightingsOf(history, job))
@@ -140,9 +145,10 @@ export const FAILURE_PROMISES: Promises = {
   },
 };
 
-/** The periods in which the job was certainly waiting for `onFailure` at some moment. */
+/** Lists the periods that certainly contain a moment when the job was waiting for `onFailure`. */
 function listOwed(history: History, job: Job): Period[] {
-  // Until the handler's error is recorded, the job is still running, and operators' calls treat it that way.
+  // Until the handler's error is recorded, the job is still running, and operators' calls treat it
+  // that way.
   const interventions = [
     ...cancelsOf(history, job),
     ...operationsOn(history, job, 'restart', 'retry'),
@@ -162,7 +168,7 @@ function listOwed(history: History, job: Job): Period[] {
   ];
 }
 
-/** The events after this time that have to wait for the job's `onFailure`. */
+/** Lists the events after `since` that should have waited for the job's `onFailure`. */
 function* listSequels(history: History, job: Job, since: number): Iterable<[number, string]> {
   const inLine = listSingleRuns(history).filter(
     (one) =>
@@ -188,11 +194,14 @@ function mayBeSkipped(history: History, job: Job, period: Period): boolean {
   return forced.some(overlaps(period.began, period.ended)) || mayBeGivenUp(history, period);
 }
 
-/** Whether Holdfast may have stopped trying to run `onFailure`, because of crashes or because it found no worker that has it. */
+/**
+ * Whether Holdfast may have stopped trying to run `onFailure`, because of crashes or because it
+ * found no worker that has it.
+ */
 function mayBeGivenUp(history: History, { began, ended }: Period): boolean {
   if (mayRunOutOfCrashes(history, { began, ended })) return true;
   if (history.deployments.every(({ hasOnFailure }) => hasOnFailure)) return false;
-  // Other processes can't tell which handlers a process with `worker: false` has.
+  // If a process has `worker: false`, other processes can't tell whether it defines `onFailure`.
   return (
     !isCalm(history, began, ended) || history.deployments.some((one) => one.backgroundWorkers < 2)
   );

@@ -9,7 +9,7 @@
 /** The options that a process was deployed with. Durations are in milliseconds. */
 export interface Settings {
   readonly retention: number;
-  /** Undefined leaves the option out. */
+  /** If this is undefined, the `retries` option isn't passed at all. */
   readonly retries: number | undefined;
   readonly backoff: number;
   readonly concurrency: number;
@@ -22,8 +22,11 @@ export interface Settings {
   readonly backgroundWorkers: number;
 }
 
-/** A call takes effect sometime between `began` and `ended`. If its outcome is unknown, that could be any time later. */
-export interface Call<T = unknown> {
+/**
+ * A call takes effect sometime between `began` and `ended`. If its outcome is unknown, that could
+ * be any time later.
+ */
+export interface RecordedCall<T = unknown> {
   readonly began: number;
   readonly settings: Settings;
   /** Identifies the process that made the call. */
@@ -43,11 +46,17 @@ type Reply = 'responds' | 'declines' | 'fails' | 'responds late' | 'is down';
 export interface EffectPlan {
   readonly style: EffectStyle;
   readonly hasStore: boolean;
-  /** What the provider does with the first request. It responds to all the others, unless it's down for the first few. */
+  /**
+   * How the provider handles the effect's first request. It responds to all later requests, except
+   * that `is down` fails several in a row.
+   */
   readonly reply: Reply;
 }
 
-/** Errors and snoozes only happen the first time that a job reaches them. */
+/**
+ * One step of a scripted handler. A step that throws or snoozes only does so the first time the job
+ * reaches it.
+ */
 export type Step = 'checkpoint' | 'throw' | 'give up' | 'snooze' | 'sleep' | EffectPlan;
 
 /** What a job's handler does. */
@@ -60,12 +69,17 @@ export interface Script {
   readonly onFailure: 'returns' | 'throws once' | 'keeps throwing';
 }
 
-export interface Enqueue extends Call {
-  /** False if the call said that it didn't create the job. It's undefined if the call didn't say. */
+export interface Enqueue extends RecordedCall {
+  /**
+   * False if the call said that it didn't create the job. It's undefined if the call didn't say.
+   */
   created?: boolean | undefined;
 }
 
-/** A type, an ID, and a payload. It only stands for several runs if it's enqueued again after pruning. */
+/**
+ * A job, identified by its type, ID, and payload. One `Job` only covers several runs if it's
+ * enqueued again after being pruned.
+ */
 export interface Job {
   readonly label: string;
   readonly name: 'task' | 'sync';
@@ -81,9 +95,9 @@ export interface Job {
   readonly run?: string;
   readonly enqueues: Enqueue[];
   /** The `enqueueAndWait` calls, which are in `enqueues` too. */
-  readonly waits: Call[];
-  /** The calls in `enqueues` that returned another job's ID, and that ID. */
-  readonly duplicates: Map<Call, string>;
+  readonly waits: RecordedCall[];
+  /** Maps each call in `enqueues` that was deduplicated to the other job's ID that it returned. */
+  readonly duplicates: Map<RecordedCall, string>;
   readonly attempts: Attempt[];
   readonly failureCalls: FailureCall[];
   readonly reports: Report[];
@@ -105,12 +119,14 @@ export interface Attempt {
   stopped?: number;
   /** When the handler returned or called `complete`. */
   finished?: number;
-  /** When the handler threw or timed out. Only a `planned` error is sure to come from the script. */
+  /**
+   * When the handler threw or timed out. Only a `planned` error is sure to come from the script.
+   */
   error?: { readonly at: number; readonly kind: 'planned' | 'fatal' | 'other' };
   snoozedUntil?: number;
-  /** When each effect that no earlier attempt had started was completed. */
+  /** The completion times of the effects that this attempt was the first to start. */
   readonly newEffects: number[];
-  /** Whether it ran an effect that may not have been completed before. */
+  /** Whether the attempt ran an effect that may not have been completed yet. */
   hasUsedEffect?: boolean;
 }
 
@@ -129,7 +145,7 @@ export interface Listed extends Status {
 }
 
 /** What `jobs.get` said about a job's ID. */
-type Report = Call<
+type Report = RecordedCall<
   | (Status & {
       readonly payload: unknown;
       readonly attempts: number;
@@ -145,7 +161,7 @@ export type Write = { committed?: number; isAcknowledged?: boolean; readonly lab
   | { readonly kind: 'failure'; readonly job: Job; readonly call: FailureCall }
   | { readonly kind: 'run failure'; readonly id: string }
   | { readonly kind: 'store'; readonly effect: Effect; readonly response: unknown }
-  | { readonly kind: 'key'; readonly key: string; readonly call: Call }
+  | { readonly kind: 'key'; readonly key: string; readonly call: RecordedCall }
   | { readonly kind: 'run'; readonly id: string; readonly scheduledAt: number }
   | { readonly kind: 'enqueue' }
 );
@@ -162,7 +178,7 @@ export interface JobWrite {
 export interface Effect extends EffectPlan {
   readonly id: string;
   readonly job: Job | undefined;
-  readonly calls: Call[];
+  readonly calls: RecordedCall[];
   readonly requests: { readonly at: number; readonly key: string; readonly isDeclined: boolean }[];
   /** The responses from the provider, `recover`, and operators. */
   readonly responses: { readonly at: number; readonly value: string }[];
@@ -184,16 +200,16 @@ export interface Operation {
     | 'trigger'
     | 'pause'
     | 'resume';
-  readonly call: Call;
+  readonly call: RecordedCall;
   readonly covers: (job: Job) => boolean;
-  /** `force` or `includeOrdered`. */
+  /** Whether the call passed `force` or `includeOrdered`. */
   readonly isForced?: boolean;
   /** The failed jobs that the operator had listed just before. */
   readonly listed?: { readonly began: number; readonly ids: readonly string[] };
 }
 
 export interface DueRun {
-  readonly call: Call<{ readonly hasTimedOut: boolean }>;
+  readonly call: RecordedCall<{ readonly hasTimedOut: boolean }>;
   readonly timeoutMs: number;
   /** Whether the process also runs jobs in the background. */
   readonly isWorker: boolean;
@@ -202,7 +218,7 @@ export interface DueRun {
 export interface Trouble {
   readonly from: number;
   until: number;
-  /** Whether it stopped a process from running. */
+  /** Whether the fault paused a process. */
   readonly isPause?: boolean;
 }
 
@@ -212,8 +228,8 @@ export class History {
   readonly jobs: Job[] = [];
   readonly effects: Effect[] = [];
   readonly operations: Operation[] = [];
-  readonly keyCalls: { readonly key: string; readonly call: Call }[] = [];
-  readonly calls: (Call & { readonly label: string })[] = [];
+  readonly keyCalls: { readonly key: string; readonly call: RecordedCall }[] = [];
+  readonly calls: (RecordedCall & { readonly label: string })[] = [];
   /** The `runDueJobs` calls. */
   readonly dueRuns: DueRun[] = [];
   /** The `jobs.list` calls. Each one shows all jobs at one moment. */
@@ -225,7 +241,7 @@ export class History {
   readonly writes: Write[] = [];
   /** The periods in which a fault, a deployment, or a pause may have interrupted something. */
   readonly troubles: Trouble[] = [];
-  /** The same events as text, for people. */
+  /** A readable log of the events, for failure reports. */
   readonly lines: string[] = [];
   /** The IDs of the jobs that were listed as failed once everything had settled. */
   failedAtEnd: readonly string[] | undefined;

@@ -1,4 +1,7 @@
-/** Generators for the actions' inputs. In each list, the first choice is the simplest, so shrinking moves toward it. */
+/**
+ * Generators for the actions' inputs. In each list, the first choice is the simplest, so shrinking
+ * moves toward it.
+ */
 import * as fc from 'fast-check';
 import type { EffectPlan, Script, Settings, Step } from './history.ts';
 
@@ -9,7 +12,10 @@ export const MONTH_MS: number = 30 * 24 * HOUR_MS;
 export interface JobInput {
   /** `own` is an ID that no other job uses, while `x` and `y` are shared. */
   readonly id: 'own' | 'generated' | 'x' | 'y';
-  /** Jobs of the `sync` type can be coalesced if they have the same one of these payloads. */
+  /**
+   * The payload of a `sync` job, or undefined for a `task` job. Jobs with equal payloads can be
+   * coalesced.
+   */
   readonly sync: 'p' | 'q' | undefined;
   readonly orderingKey: string | undefined;
   readonly uniqueKey: string | undefined;
@@ -52,10 +58,11 @@ export const effectPlan: fc.Arbitrary<EffectPlan> = fc
     hasStore: fc.boolean(),
     reply: fc.constantFrom('responds', 'responds', 'declines', 'fails', 'responds late', 'is down'),
   })
-  // An outage only differs from one failed request if the effect keeps calling.
+  // A provider outage only differs from one failed request if the effect is retried, so make the
+  // effect idempotent.
   .map((plan) => (plan.reply === 'is down' ? { ...plan, style: 'idempotent' } : plan));
 
-/** How likely a new job or a deployment is to have each feature, and an action to meet a slow network, in percent. */
+/** The probability, in percent, that a job, a deployment, or an action has each feature. */
 export interface Mix {
   readonly slowNetwork: number;
   readonly orderingKey: number;

@@ -4,10 +4,10 @@
  */
 import * as fc from 'fast-check';
 
-/** A number removes that many neighbors at a time. */
+/** The shrinking passes. A number means trying to remove that many consecutive items at a time. */
 const PASSES = [32, 16, 8, 4, 2, 1, 1, 'simplify', 1] as const;
 
-/** Where shrinking continues. */
+/** The position that shrinking resumes from. */
 interface Cursor<T> {
   readonly items: readonly fc.Value<T>[];
   readonly pass: number;

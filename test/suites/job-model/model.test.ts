@@ -1,4 +1,7 @@
-/** A brief run of the model with fixed seeds. `npm run prove -- job-model` is the long one, and has the controls. */
+/**
+ * Runs the job model briefly with fixed seeds. For a long run with controls, use `npm run prove --
+ * job-model`.
+ */
 import { describe, expect, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { BUGS, type BugName, patchSources } from '../../experiments/never-twice/job-model/bugs.ts';
@@ -12,14 +15,17 @@ async function expectPromisesToHold(name: DatabaseName, options: SearchOptions):
 }
 
 describe('random sequences of job and operator actions', { timeout: 600_000 }, () => {
-  test('keep every promise on SQLite', () =>
+  test("don't violate any guarantee on SQLite", () =>
     expectPromisesToHold('sqlite', { seed: 1, actions: 600 }));
 
-  test.skipIf(!hasPostgres)('keep every promise on PostgreSQL', () =>
+  test.skipIf(!hasPostgres)("don't violate any guarantee on PostgreSQL", () =>
     expectPromisesToHold('postgres', { seed: 1_000, actions: 400 }),
   );
 });
 
-test.each(Object.keys(BUGS) as BugName[])('the control still applies where %s', (bug) => {
-  expect(patchSources(bug).size).toBeGreaterThan(0);
-});
+test.each(Object.keys(BUGS) as BugName[])(
+  'the planted bug "%s" still matches the source code',
+  (bug) => {
+    expect(patchSources(bug).size).toBeGreaterThan(0);
+  },
+);

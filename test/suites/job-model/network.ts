@@ -1,6 +1,7 @@
 /**
- * Puts the simulation between Holdfast and a real database. This is the only file that knows the
- * implementation, and the model never sees the statements that pass through here.
+ * Puts a simulated network between Holdfast and a real database. This is the only file in the job
+ * model that depends on Holdfast's internals, and the model's checks never see the statements that
+ * pass through it.
  *
  * A transaction runs as one event, so the database's own locking isn't exercised. The `jobs` and
  * `ordering` proofs cover that with real processes.
@@ -15,9 +16,15 @@ import { Process, type Simulation, type Trap } from './simulation.ts';
 
 interface Message<T> {
   readonly kind: 'read' | 'write' | 'renewal' | 'sweep' | 'transaction';
-  /** Marks a write that has more rows to go. The server continues with those even if the sender is frozen. */
+  /**
+   * Marks a write that has more rows to go. The server continues with those even if the sender is
+   * frozen.
+   */
   readonly isPartial?: boolean;
-  /** `isLost` asks a transaction to roll back at its last moment. */
+  /**
+   * Sends the message to the database. If `isLost` is true, a transaction rolls back just before it
+   * would commit.
+   */
   perform(isLost: boolean): Promise<T>;
 }
 
@@ -33,7 +40,10 @@ export class Network {
     this.#afterTransaction = afterTransaction;
   }
 
-  /** Lets a process talk to the database directly, for a task that has to finish while no events run. */
+  /**
+   * Lets a process talk to the database directly, for a task that has to finish while no events
+   * run.
+   */
   async bypass<T>(process: Process, task: () => Promise<T>): Promise<T> {
     this.#bypassing.add(process);
     try {
@@ -43,7 +53,10 @@ export class Network {
     }
   }
 
-  /** Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes this. */
+  /**
+   * Intercepts every Holdfast instance whose clock is a `Process`. Returns a function that undoes
+   * this.
+   */
   install(): () => void {
     const network = this;
     const { send } = Tables.prototype;
@@ -81,7 +94,8 @@ export class Network {
       };
       const fail = (error: unknown) => {
         if (hasArrived) return { kind: 'error', error } as const;
-        // The transaction has to fail by itself, or it would keep its share of the pool.
+        // Run the transaction with a failing driver, so that it cleans up and releases its share of
+        // the pool.
         this.driver.transact = () => Promise.reject(error);
         return run.call(this, body, keys);
       };
@@ -95,7 +109,10 @@ export class Network {
     };
   }
 
-  /** Leaves out dedicated connections, because notifications would arrive in real time. */
+  /**
+   * Routes a store's statements through the simulation. It disables dedicated connections, because
+   * their notifications would arrive in real time.
+   */
   #wrapStore(process: Process, store: Store): Store {
     const send = (statements: readonly Statement[], { isGroup = false, isPartial = false }) =>
       this.#send(process, {
@@ -184,7 +201,8 @@ function classify(statements: readonly Statement[]): Message<unknown>['kind'] {
     return 'renewal';
   const writes = statements.filter(({ kind }) => WRITES.includes(kind) || kind === 'evict');
   if (writes.length === 0) return 'read';
-  // Sweeps are so frequent that they would use up most of the traps.
+  // Pruning doesn't count as a write, because it's so frequent that it would trigger most of the
+  // injected faults.
   return writes.every((one) => one.kind === 'delete' && one.limit) ? 'sweep' : 'write';
 }
 

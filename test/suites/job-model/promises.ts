@@ -31,7 +31,7 @@ import {
   twinsOf,
 } from './facts.ts';
 import { FAILURE_PROMISES } from './failure-promises.ts';
-import type { Call, Effect, History, Job, Operation } from './history.ts';
+import type { Effect, History, Job, Operation, RecordedCall } from './history.ts';
 import { UNIQUE_KEY_PROMISES } from './unique-key-promises.ts';
 
 export interface Violation {
@@ -154,7 +154,7 @@ const PROMISES: Promises = {
       }
   },
 
-  *'jobs with the same key run one at a time'(history) {
+  *'jobs with the same ordering key run one at a time'(history) {
     for (const [job, other] of listPairs(history)) {
       const commits = allCommitsOf(history, job);
       for (const { committed, label } of allCommitsOf(history, other)) {
@@ -234,7 +234,8 @@ const PROMISES: Promises = {
   *'a failing job eventually fails'(history) {
     for (const job of listSingleRuns(history)) {
       const checkpoints = findNewCheckpoints(history, job);
-      // An unanswered effect of an expired job with the same ID holds this job in doubt too, until an operator decides about it.
+      // If an expired job with the same ID left an unanswered effect, this job is also in doubt
+      // until an operator resolves that effect.
       const predecessors = history.jobs.filter((other) => other !== job && other.id === job.id);
       const retries = [
         ...operationsOn(history, job, 'retry', 'restart', 'retryFailed', 'resolve'),
@@ -328,7 +329,9 @@ const PROMISES: Promises = {
     }
   },
 
-  *"an effect's call is only repeated if that's allowed"(history) {
+  *'an effect is only called again after pruning, within idempotentFor, or with permission'(
+    history,
+  ) {
     for (const effect of history.effects) {
       if (new Set(effect.requests.map(({ key }) => key)).size > 1)
         yield `${effect.id} changed its idempotency key`;
@@ -385,7 +388,7 @@ const PROMISES: Promises = {
     for (const run of runs) {
       if (runs.find(({ id }) => id === run.id) !== run) yield `${run.label} committed again`;
       // An extra run is scheduled for the moment of its trigger, and ignores a pause.
-      const isAround = ({ began, ended }: Call) =>
+      const isAround = ({ began, ended }: RecordedCall) =>
         began - 1_000 < run.scheduledAt && run.scheduledAt < ended + 1_000;
       if (callsOf('trigger').some(isAround)) continue;
       if (run.committed < run.scheduledAt) yield `${run.label} was early`;
@@ -399,7 +402,7 @@ const PROMISES: Promises = {
     }
   },
 
-  *'a call only fails for a reason'(history) {
+  *'a call only throws an unexpected error if a fault explains it'(history) {
     for (const { label, code, began } of history.calls) {
       if (code === undefined || ORDINARY_ERRORS.includes(code)) continue;
       const isFault = ['unavailable', 'deadline-exceeded', 'closed'].includes(code);
@@ -429,7 +432,7 @@ export function findViolation(history: History): Violation | undefined {
   return undefined;
 }
 
-/** Lists both orders of every two jobs that share an ordering key. */
+/** Lists every pair of jobs that share an ordering key, in both orders. */
 function listPairs(history: History): [Job, Job][] {
   const jobs = listSingleRuns(history).filter(
     (job) => job.orderingKey !== undefined && job.attempts.length > 0,
@@ -441,7 +444,10 @@ function listPairs(history: History): [Job, Job][] {
   );
 }
 
-/** When the first job first committed after the second one, counting only the commits since this time. */
+/**
+ * Returns the time of the first commit by `job` that follows a commit by `other`, ignoring commits
+ * before `since`.
+ */
 function findCommitAfter(
   history: History,
   [job, other]: [Job, Job],
@@ -452,12 +458,18 @@ function findCommitAfter(
   return findNext(job, findNext(other, since) ?? Infinity);
 }
 
-/** A listed ID only identifies a job if no other job has used that ID. */
+/**
+ * Whether the job is in `ids`. Returns false if another job has used the same ID, because the entry
+ * could then be either job.
+ */
 function isListed(history: History, job: Job, ids: readonly string[]): boolean {
   return ids.includes(job.id!) && history.jobs.every((one) => one === job || one.id !== job.id);
 }
 
-/** The jobs that could stand in for this one, because their handlers only started after it was enqueued. */
+/**
+ * Lists the jobs that could safely have absorbed this one, because their handlers started after it
+ * was enqueued.
+ */
 function listAbsorbers(history: History, job: Job): Job[] {
   return twinsOf(history, job).filter(
     (twin) =>
@@ -466,7 +478,10 @@ function listAbsorbers(history: History, job: Job): Job[] {
   );
 }
 
-/** The results that the job may have. A handler that returns its result doesn't learn whether it was saved. */
+/**
+ * Lists the results that the job could have. Every returned result is a candidate, because a
+ * handler never learns whether its return value was saved.
+ */
 function listResults(history: History, job: Job): unknown[] {
   const attempts =
     job.script.end === 'return'
@@ -475,7 +490,10 @@ function listResults(history: History, job: Job): unknown[] {
   return attempts.map(({ label }) => label);
 }
 
-/** The earliest time at which an effect that was called at `since` may have been pruned. An unfinished job keeps its effects. */
+/**
+ * The earliest time at which an effect that was called at `since` may have been pruned. An
+ * unfinished job keeps its effects.
+ */
 function findEffectExpiry(history: History, effect: Effect, since: number): number {
   const responded = effect.responses.find(({ at }) => at >= since)?.at ?? Infinity;
   const retention = Math.min(...effect.calls.map(({ settings }) => settings.retention));

@@ -1,4 +1,7 @@
-/** Runs random sequences until enough actions have taken effect, and shrinks the first one that breaks a promise. */
+/**
+ * Runs random sequences until enough actions have taken effect, and shrinks the first one that
+ * breaks a promise.
+ */
 import * as fc from 'fast-check';
 import { ACTIONS } from './actions.ts';
 import type { Database } from './databases.ts';
@@ -49,7 +52,10 @@ export async function search(
 
 type Run = Outcome & { readonly sequence: Sequence };
 
-/** Runs one sequence. If it fails, a shorter one only counts if it breaks the same promise. */
+/**
+ * Runs one sequence, and shrinks it if it fails. A shorter sequence only counts if it breaks the
+ * same promise.
+ */
 async function check(
   database: Database,
   seed: number,
@@ -60,7 +66,7 @@ async function check(
   const deadlineMs = performance.now() + SHRINKING_MS_MAX;
   const property = fc.property(sequences, async (sequence) => {
     if (runs++ > SHRINKS_MAX || performance.now() > deadlineMs) return true;
-    // A sequence that didn't run to its end may have hung for minutes, so it isn't shrunk.
+    // Don't shrink a sequence that crashed or hung, because each run could take minutes.
     if (first?.violation?.promise === RUNS_TO_END) return true;
     const run = { ...(await runSequence(database, sequence).catch(toOutcome)), sequence };
     first ??= run;
@@ -69,7 +75,7 @@ async function check(
     return false;
   });
   await fc.assert(property, { seed, numRuns: 1, plugins: [fc.unbiased()] }).catch((error) => {
-    // A broken promise is expected to end the search, and the caller reports it.
+    // Ignore the error if it's about a broken promise, because the caller reports those.
     if (!smallest) throw error;
   });
   return { first: first!, smallest };

@@ -30,7 +30,7 @@ interface Step {
   readonly isSlow: boolean;
   /** How long to run before the next action starts. A short gap makes the two overlap. */
   readonly gapMs: number;
-  /** Decides how long each message takes during that gap. */
+  /** Seeds the network delays during `gapMs`. */
   readonly seed: number;
 }
 
@@ -121,7 +121,9 @@ const STEPS = 64;
 const SLOW_MS = 4_000;
 /** When the faults stop, a deployment or a slow message can still be underway for this long. */
 const UNDERWAY_MS_MAX = 8_000;
-/** Once the faults have stopped, everything has to settle within this many rounds of two seconds. */
+/**
+ * Once the faults have stopped, everything has to settle within this many rounds of two seconds.
+ */
 const ROUNDS_MAX = 150;
 /**
  * If no worker has `onFailure`, a job backs off for about four minutes before it fails without that handler. Jobs with the same
@@ -189,7 +191,10 @@ async function restartCrashed(world: World): Promise<void> {
     if (process.frozenUntilMs === Infinity) await startReplica(world, name, settings);
 }
 
-/** Stops the faults, and plays an operator who resolves every effect that's in doubt. */
+/**
+ * Stops the faults and waits for every job to settle, acting as an operator who resolves any effect
+ * that's in doubt.
+ */
 async function settle(world: World): Promise<Violation | undefined> {
   const { history, simulation } = world;
   await stopFaults(world);
@@ -227,7 +232,8 @@ async function stopFaults(world: World): Promise<void> {
   for (const listeners of Object.values(world.listeners)) listeners.length = 0;
   for (const process of processes) process.traps = [];
   await restartCrashed(world);
-  // During a long freeze, the other replicas should get to prune what the frozen one is waiting for.
+  // During a long freeze, the other replicas should get to prune what the frozen one is waiting
+  // for.
   if (
     processes.some(({ frozenUntilMs: ms }) => ms < Infinity && ms > world.simulation.nowMs + 60_000)
   ) {
@@ -236,7 +242,8 @@ async function stopFaults(world: World): Promise<void> {
     await letTimePass(world, 2_000);
   }
   const calmFrom = world.history.note('the faults stop') + UNDERWAY_MS_MAX;
-  // A freeze that ends early mustn't keep excusing broken promises for its full length.
+  // The faults end now, so shorten their recorded periods. Otherwise, a long freeze would keep
+  // excusing broken promises.
   for (const trouble of world.history.troubles) trouble.until = Math.min(trouble.until, calmFrom);
   for (const process of processes) {
     if (process.frozenUntilMs < Infinity) process.frozenUntilMs = 0;
@@ -245,7 +252,10 @@ async function stopFaults(world: World): Promise<void> {
   }
 }
 
-/** Does what the open jobs are waiting for: it resumes their schedule, resolves their effects, calls `runDueJobs`, and lets time pass. */
+/**
+ * Unblocks the unfinished jobs by resuming their schedule, resolving their effects, calling
+ * `runDueJobs`, and letting time pass.
+ */
 async function help(context: Context, open: readonly Listed[]): Promise<void> {
   const { world } = context;
   // A slow `pause` call can arrive after the faults have stopped, so resuming once isn't enough.
@@ -301,7 +311,10 @@ async function finish<T>({ simulation }: World, promise: Promise<T>, stepMs = 10
   return await settled;
 }
 
-/** Closes every replica without a database, since only its memory and connections still matter. */
+/**
+ * Closes every replica. They're taken offline first, because we only need to free their memory and
+ * connections.
+ */
 async function shutDown(world: World): Promise<void> {
   await world.simulation.skip(0);
   for (const { process } of world.everStarted)

@@ -13,9 +13,15 @@ const HANG_MS = 120_000;
 
 export interface Event {
   readonly atMs: number;
-  /** The process that has to be running. A request has none, because it arrives even if its sender has crashed. */
+  /**
+   * The event is delayed while this process is frozen. Requests have no owner, because they arrive
+   * even if the sender has crashed.
+   */
   readonly owner?: Process | undefined;
-  /** Marks a process's messages that its own open transaction can't block. */
+  /**
+   * Set if the event can safely run while this process has a transaction open, because the
+   * transaction can't block it.
+   */
   readonly harmlessFor?: Process | undefined;
   run(): unknown;
 }
@@ -68,7 +74,10 @@ export class Simulation {
     this.nowMs += ms;
   }
 
-  /** Delivers a process's messages in the middle of its transaction, for as long as the transaction is waiting for one. */
+  /**
+   * Delivers a process's messages in the middle of its transaction, for as long as the transaction
+   * is waiting for one.
+   */
   async hurry(process: Process, isWaiting: () => boolean): Promise<void> {
     while (isWaiting()) {
       await waitUntilQuiet();
@@ -86,7 +95,7 @@ export class Simulation {
   }
 }
 
-/** One run of a program. It's also that program's clock. */
+/** A simulated process, which also serves as the `Clock` for the code that runs in it. */
 export class Process implements Clock {
   readonly simulation: Simulation;
   /** A process that has crashed is frozen forever. */
@@ -103,10 +112,11 @@ export class Process implements Clock {
     return this.frozenUntilMs > this.now();
   }
 
-  /** When a message that's sent now arrives. */
+  /** Picks the arrival time for a message that's sent now. */
   findArrival({ isWrite }: { readonly isWrite: boolean }): number {
     const { random, nowMs } = this.simulation;
-    // If every message were slow, a call would rarely get to its writes while the network is slow.
+    // A slow network mostly delays writes. If it delayed every read too, it would usually recover
+    // before a call reached its writes.
     if (nowMs < this.slowUntilMs && random.chance(isWrite ? 0.7 : 0.1))
       return nowMs + random.integer(1, 1_200);
     return nowMs + random.integer(1, random.chance(0.1) ? 40 : 4);
@@ -142,7 +152,10 @@ async function runEvent(event: Event): Promise<void> {
   if (running) await failIfHung('An event', running);
 }
 
-/** Simulated time is frozen while we await `step`. If it's waiting for a later event, this throws instead of hanging. */
+/**
+ * Simulated time is frozen while we await `step`. If it's waiting for a later event, this throws
+ * instead of hanging.
+ */
 export async function failIfHung<T>(what: string, step: T): Promise<Awaited<T>> {
   let timer: NodeJS.Timeout | undefined;
   const hang = new Promise<never>((_, reject) => {

@@ -1,4 +1,6 @@
-/** The model's promises about `uniqueKey`. A duplicate that runs anyway is caught in `promises.ts`. */
+/**
+ * The model's promises about `uniqueKey`. A duplicate that runs anyway is caught in `promises.ts`.
+ */
 import {
   allCommitsOf,
   completionsOf,
@@ -14,7 +16,7 @@ import {
   rivalsOf,
   sightingsOf,
 } from './facts.ts';
-import type { Call, History, Job } from './history.ts';
+import type { History, Job, RecordedCall } from './history.ts';
 
 const UNFINISHED = ['delayed', 'waiting', 'running', 'in-doubt'];
 
@@ -94,7 +96,7 @@ function listFinished(history: History, job: Job): Period[] {
   ];
 }
 
-function mayHoldKey(history: History, job: Job, call: Call): boolean {
+function mayHoldKey(history: History, job: Job, call: RecordedCall): boolean {
   // An earlier entry of the same list counts, even if their transaction then rolls back.
   if (job.enqueues.includes(call) && !job.duplicates.has(call)) return true;
   if (!creatorsOf(job).some(({ began }) => began < call.ended)) return false;

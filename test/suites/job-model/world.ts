@@ -1,4 +1,7 @@
-/** The three replicas that a sequence runs on, and the bookkeeping that turns what they do into a history. */
+/**
+ * The three replicas that a sequence runs on, and the bookkeeping that turns what they do into a
+ * history.
+ */
 import {
   type DatabaseSchedule,
   type Holdfast,
@@ -6,7 +9,7 @@ import {
   type JobHandle,
 } from '../../../packages/holdfast/src/index.ts';
 import type { Database } from './databases.ts';
-import { type Call, History, type Job, type Settings, type Write } from './history.ts';
+import { History, type Job, type RecordedCall, type Settings, type Write } from './history.ts';
 import { Network } from './network.ts';
 import { type Process, Simulation } from './simulation.ts';
 
@@ -37,8 +40,11 @@ export class World {
   /** Includes the replicas that have crashed or were replaced. */
   readonly everStarted: Replica[] = [];
   /** The calls that haven't settled yet. */
-  readonly pending: Map<Call & { readonly label: string }, Process> = new Map();
-  /** Actions that are waiting for a step of a failure. Each time that it happens, the first one runs. */
+  readonly pending: Map<RecordedCall & { readonly label: string }, Process> = new Map();
+  /**
+   * Actions that are waiting for a job to give up or for `onFailure` to throw. Each event runs the
+   * first action in its list.
+   */
   readonly listeners: Record<'gives up' | 'onFailure throws', ((job: Job, host: Host) => void)[]> =
     { 'gives up': [], 'onFailure throws': [] };
   /** How often each kind of action or event took effect. */
@@ -56,7 +62,7 @@ export class World {
     return this.#seen.size < this.#seen.add(event).size;
   }
 
-  /** By default, a job's ID and payload are both its label, which is unique. */
+  /** Adds a job to the history. Its ID and payload default to its label, which is unique. */
   addJob(given: Pick<Job, 'name' | 'script'> & Partial<Job>): Job {
     const label = `job${this.history.jobs.length + 1}`;
     const lists = { enqueues: [], waits: [], attempts: [], failureCalls: [], reports: [] };
@@ -69,7 +75,7 @@ export class World {
     this.counts[kind] = (this.counts[kind] ?? 0) + times;
   }
 
-  /** Records a fault that lasts this long. */
+  /** Records a fault that starts now and lasts for `ms`. */
   noteTrouble(text: string, ms = 0, { isPause = false } = {}): void {
     const from = this.history.note(text);
     this.history.troubles.push({ from, until: from + ms, isPause });
@@ -79,11 +85,11 @@ export class World {
   call<T>(
     { name, process, settings }: Pick<Replica, 'name' | 'process' | 'settings'>,
     label: string,
-    make: (call: Call<T>) => Promise<T>,
-  ): Call<T> & { readonly done: Promise<T | undefined> } {
+    make: (call: RecordedCall<T>) => Promise<T>,
+  ): RecordedCall<T> & { readonly done: Promise<T | undefined> } {
     const { history } = this;
     const began = history.note(`${name}: ${label}`);
-    const call: Call<T> & { label: string } = {
+    const call: RecordedCall<T> & { label: string } = {
       label,
       began,
       settings,
@@ -111,7 +117,10 @@ export class World {
     return Object.assign(call, { done: run() });
   }
 
-  /** Inserts a row through `tx`, and returns `result` the way that the database's callbacks have to. */
+  /**
+   * Inserts a row through `tx` and returns `result`, synchronously on SQLite and as a promise
+   * elsewhere.
+   */
   write<T>(tx: unknown, write: Write, result: T): T | Promise<T> {
     const customer = String(this.history.writes.push(write) - 1);
     const written = this.database.client.sell(tx, { seat: 'model', customer });

@@ -1,4 +1,7 @@
-/** A long backlog on one ordering key must not slow anything down. These tests count what each request reads instead of timing it. */
+/**
+ * A long backlog on one ordering key must not slow anything down. These tests count what each
+ * request reads instead of timing it.
+ */
 import { randomUUID } from 'node:crypto';
 import Database from 'better-sqlite3';
 import { MongoClient } from 'mongodb';
@@ -54,7 +57,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
         holders = [(await jobs.get('older'))!.holdsKey, (await jobs.get('newer'))!.holdsKey];
       return await send();
     };
-    own.refuse(TAKE);
+    own.failRequests(TAKE);
     holdfast.defineJob(JOB, nothing);
     await untilDispatched(own);
     expect(holders).toEqual([true, true]);

@@ -1,4 +1,7 @@
-/** A burst of calls may be slow, but it must not fail or interrupt a running job. Every setting is the default. */
+/**
+ * Checks that a burst of calls doesn't fail or interrupt a running job, although it may be slow.
+ * These tests use the default settings.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
@@ -19,7 +22,10 @@ const DATABASES = [
 ];
 const IDS = range(10_000);
 
-/** Starts a job that keeps committing. The returned function lets it finish, and checks that it was never interrupted. */
+/**
+ * Starts a job that keeps saving checkpoints. Call `finish` to let the job complete and get its
+ * attempt number, which is 1 if it was never interrupted.
+ */
 async function startCommitting({ holdfast, writing }: Scene) {
   const started = new Stop();
   const progress = { commits: 0, isWanted: true };
@@ -46,7 +52,10 @@ async function startCommitting({ holdfast, writing }: Scene) {
   };
 }
 
-/** Makes all the calls at once while a job is running. Returns how many of the job's commits landed in between their results. */
+/**
+ * Makes all the calls at once while a job is running, and checks that nothing fails. Returns how
+ * many times the job was seen to commit between the first and last result.
+ */
 async function expectHarmless(
   scene: Scene,
   call: (id: string) => Promise<unknown>,
@@ -103,7 +112,8 @@ for (const { name, start, poolSize, isPresent } of DATABASES) {
       expect(commits).toBeGreaterThan(1);
     });
 
-    // The job's commits wait behind these calls, because all transactions share one line for the pool.
+    // All transactions wait for the pool in one queue, so the job can't be expected to commit until
+    // these calls are done.
     test('commit with idempotency keys without interrupting a running job', async () => {
       const scene = await openScene();
       await expectHarmless(scene, (id) => scene.holdfast.withIdempotencyKey(id, scene.writing(id)));

@@ -23,7 +23,10 @@ export async function readRow({ tables }: Replica, id: string): Promise<JobRow> 
   return (await tables.read('jobs', tables.keyOfJob(JOB, id), {}))!;
 }
 
-/** Waits until the dispatchers have checked every flag, except those that aren't due within a minute. A job that's still queued after that is really blocked. */
+/**
+ * Waits until no job is due for a dispatcher check within the next minute. A job that's still
+ * queued after that is really blocked.
+ */
 export async function untilDispatched({ tables }: Replica): Promise<void> {
   const where = {
     namespace: tables.namespace,
@@ -34,13 +37,19 @@ export async function untilDispatched({ tables }: Replica): Promise<void> {
   await until('the dispatcher', async () => (await tables.run([read], {}))[0].length === 0);
 }
 
-/** Whether the job is still waiting for its ordering key once the dispatchers have nothing left to do. */
+/**
+ * Whether the job is still waiting for its ordering key once the dispatchers have nothing left to
+ * do.
+ */
 export async function isBlocked(replica: Replica, id: string): Promise<boolean> {
   await untilDispatched(replica);
   return (await readRow(replica, id)).state === 'queued';
 }
 
-/** Holds back the next matching statement. `resume` sends it, and resolves when the database has responded. */
+/**
+ * Holds back the next matching statement. `resume` sends it, and resolves when the database has
+ * responded.
+ */
 export function holdNext(
   replica: Replica,
   pattern: RegExp,
@@ -57,8 +66,9 @@ export function holdNext(
 }
 
 /**
- * Makes the replica's estimate of which jobs are due wrong, no matter how often it reads the database's clock. Leases are left
- * alone, because a replica that's ahead would sweep the workers of other cases.
+ * Skews the clock that the replica uses to decide which jobs are due, no matter how often it reads
+ * the database's clock. Leases aren't affected, because a replica whose clock is ahead would prune
+ * other cases' workers.
  */
 export async function skewEstimate(replica: Replica, skewMs: number): Promise<void> {
   // A replica only knows its tables after it has sent a statement.

@@ -1,11 +1,13 @@
+/** Runs the job suite on MongoDB. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { startMongoShop } from '../database/mongodb.ts';
 import { runSuite } from './run.ts';
 
 /**
- * MongoDB gives up the processor about twenty times for each document that it writes. On a busy machine, a thousand
- * documents can therefore take a minute.
+ * MongoDB yields the CPU about twenty times for each document that it writes, so writing a thousand
+ * documents can take a minute on a busy machine.
  */
 const LIMIT = { timeout: 280_000 };
 

@@ -1,3 +1,5 @@
+/** Runs the job suite on MySQL. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { startMysqlShop } from '../database/sql.ts';

@@ -1,4 +1,7 @@
-/** Runs the same cases as `postgres.test.ts` without the routines that speed up updates, taking jobs, and the start of a transaction. */
+/**
+ * Runs the same cases as `postgres.test.ts` without the routines that speed up updates, taking
+ * jobs, and the start of a transaction.
+ */
 import { afterAll, describe, expect, vi } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import type * as Routines from '../../../packages/holdfast/src/database/postgres/job-routines.ts';

@@ -1,3 +1,5 @@
+/** Runs the job suite on PostgreSQL. */
+
 import { describe } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { startPostgresShop } from '../database/sql.ts';

@@ -1,6 +1,6 @@
 /**
- * Emulates one process as a guard with its own pool. A case can freeze it and intercept its
- * statements.
+ * Emulates one process as a Holdfast instance with its own pool. A test case can freeze the process
+ * and intercept its statements.
  */
 import { vi } from 'vitest';
 import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
@@ -12,7 +12,10 @@ import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
 import type { DatabaseClient } from '../database/pair.ts';
 import type { Guard } from '../database/scene.ts';
 
-/** Sees each list of statements outside a transaction, as JSON, and decides what becomes of it. */
+/**
+ * Intercepts each batch of statements that's sent outside a transaction. `text` is the batch as
+ * JSON, and `send` passes it on to the database.
+ */
 type Interceptor = (text: string, send: () => Promise<unknown>) => Promise<unknown>;
 
 interface Timer {
@@ -26,7 +29,9 @@ function outage(): HoldfastError {
   return new HoldfastError('unavailable', 'the connection was lost', { outcome: 'unknown' });
 }
 
-/** Returns the function that undoes this. */
+/**
+ * Routes all statements through their replica's interceptor. Returns a function that undoes this.
+ */
 export function interceptStatements(): () => void {
   const { send } = Tables.prototype;
   const spy = vi.spyOn(Tables.prototype, 'send').mockImplementation(function (
@@ -75,7 +80,10 @@ export class Replica implements Clock {
     this.holdfast = await this.client.guard({ ...options, log, clock: this });
   }
 
-  /** Stops the clock and the timers. The process renews nothing, and its code still believes that no time has passed. */
+  /**
+   * Stops the clock and the timers, so the process doesn't renew its leases and believes that no
+   * time has passed.
+   */
   freeze(): void {
     this.#frozenAtMs = realClock.now();
   }
@@ -108,8 +116,11 @@ export class Replica implements Clock {
     });
   }
 
-  /** `meanwhile` runs after the statements have committed, and before their caller sees the error. */
-  loseAnswer(pattern: RegExp, meanwhile?: () => Promise<void>): Promise<void> {
+  /**
+   * Sends the next matching statements, but throws a connection error instead of their response.
+   * `meanwhile` runs after they commit and before the error is thrown.
+   */
+  loseResponse(pattern: RegExp, meanwhile?: () => Promise<void>): Promise<void> {
     return this.once(pattern, (send) =>
       send()
         .then(meanwhile)
@@ -117,8 +128,10 @@ export class Replica implements Clock {
     );
   }
 
-  /** Fails the statements that match. Returns the function that ends this. */
-  refuse(pattern = /./): () => void {
+  /**
+   * Fails all matching statements with a connection error, until you call the returned function.
+   */
+  failRequests(pattern = /./): () => void {
     const before = this.intercept;
     this.intercept = (text, send) =>
       pattern.test(text) ? Promise.reject(outage()) : before(text, send);

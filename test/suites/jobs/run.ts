@@ -36,7 +36,7 @@ import { WORKER_CASES } from './cases/worker.ts';
 import { interceptStatements } from './replica.ts';
 import { type Case, Scene } from './scene.ts';
 
-/** The cases that wait longest come first. */
+/** The slowest cases come first, so that their waits overlap with the other cases. */
 const CASES = [
   WORKER_CASES,
   DUE_JOB_CASES,
@@ -84,6 +84,7 @@ export function runSuite(database: DatabaseName, start: () => Promise<Server>): 
     await run(scene).finally(() => scene.close());
   };
   for (const one of CASES.filter(applies)) test.concurrent(one.name, () => runCase(one));
-  // A guard that's draining holds back the `closed` errors of every guard in the process, so these run one at a time.
+  // While one instance is draining, every instance in the process holds back its `closed` errors,
+  // so the shutdown cases have to run one at a time.
   for (const one of SHUTDOWN_CASES.filter(applies)) test(one.name, () => runCase(one));
 }

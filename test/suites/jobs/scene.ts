@@ -1,6 +1,6 @@
 /**
- * The fixture for one case, with a separate namespace and no lock backend. Cases use default
- * options unless they explain why not.
+ * The fixture for one job case, which has its own namespace and no lock backend. Cases use the
+ * default options unless a comment explains why not.
  */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -50,7 +50,7 @@ export class Scene {
   readonly server: Server;
   readonly locks: string;
   readonly namespace: string = `${++scenes}/`;
-  /** The process that is never frozen. Operators act through it. */
+  /** The test's main process, which also performs the operator's actions. */
   own!: Replica;
   readonly #cleanUps: (() => unknown)[] = [];
 
@@ -92,7 +92,7 @@ export class Scene {
     return { proxy, replica: await this.open({ ...options, url: url.href }) };
   };
 
-  /** Makes work that adds a row. */
+  /** Returns a transaction callback that inserts a row containing `text`. */
   readonly writing =
     (text: string, { client }: Replica = this.own) =>
     (tx: unknown): unknown => {
@@ -120,18 +120,21 @@ export class Scene {
       version: (await this.holdfast.effects.get(id))!.version,
     });
 
-  /** Changes the row of a job, as a restore or the passing of time would. */
+  /** Changes a job's row directly, to simulate a restore or the passing of time. */
   readonly changeRow = (id: string, set: JobChange): Promise<unknown> =>
     this.own.tables.run(
       [update('jobs', { where: { key: this.own.tables.keyOfJob(JOB, id) }, set })],
       {},
     );
 
-  /** Runs one complete sweep. */
+  /** Prunes all expired rows now. */
   readonly sweep = ({ tables }: Replica = this.own): Promise<void> =>
     new Sweeper(tables, new Shutdown(tables.host)).sweepIfDue();
 
-  /** Makes a finished row look as if it had expired long ago. Returns false if there's no such row, or if it's unfinished. */
+  /**
+   * Makes a finished row look as if it had expired long ago. Returns false if there's no such row,
+   * or if it's unfinished.
+   */
   readonly backdate = async (table: PrunedTable, id: string): Promise<boolean> => {
     const where = { key: this.#keyOf(table, id), expires_at: { atLeast: 0 } };
     const [count] = await this.own.tables.run(
@@ -141,7 +144,7 @@ export class Scene {
     return count === 1;
   };
 
-  /** Waits for a row to finish, and has a sweep delete it without waiting for its retention. */
+  /** Waits for a row to finish, and then prunes it without waiting for its retention period. */
   readonly prune = (table: PrunedTable, id: string): Promise<unknown> =>
     until(`${id} to be pruned from ${table}`, async () => {
       await this.backdate(table, id);
@@ -149,7 +152,10 @@ export class Scene {
       return !(await this.own.tables.read(table, this.#keyOf(table, id), {}));
     });
 
-  /** Freezes the worker of a running job, and spares the wait for the end of its lease. */
+  /**
+   * Freezes the worker that's running a job, and deletes its lease so that the test doesn't have to
+   * wait for the lease to expire.
+   */
   readonly loseWorker = async (replica: Replica, id: string): Promise<void> => {
     const { tables } = this.own;
     replica.freeze();
@@ -179,7 +185,7 @@ export async function until<T>(
     const found = await find();
     if (found) return found;
   }
-  assert.fail(`waited in vain for ${what}`);
+  assert.fail(`Timed out waiting for ${what}`);
 }
 
 /** A breakpoint where code waits until the test resumes it. */

@@ -1,3 +1,5 @@
+/** Runs the job suite on SQLite. */
+
 import { describe } from 'vitest';
 import { startSqliteShop } from '../database/sqlite.ts';
 import { runSuite } from './run.ts';

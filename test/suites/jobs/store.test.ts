@@ -37,7 +37,10 @@ const DATABASES = [
   { name: 'SQLite', start: startSqliteShop, isPresent: true },
   { name: 'MongoDB', start: startMongoShop, isPresent: installed('mongod') },
 ];
-/** Shorter than the limits at which the servers end a wait or a transaction by themselves. */
+/**
+ * This wait is shorter than the servers' own lock and transaction timeouts, so a test can't pass
+ * just because one of those expired.
+ */
 const SOON = { waitMs: 20_000 };
 const ODD_TEXT = `$é 😀 '"?\\ :name $1 `;
 
@@ -76,13 +79,13 @@ async function listIds(where: Where<JobRow> = {}, page: Partial<Selection<JobRow
   return rows.map(({ id }) => id);
 }
 
-function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) => unknown) {
+function commit({ tables }: Replica, opening: Statement[], callback: (tx: unknown) => unknown) {
   const committing = tables.host.commit({
     ...SOON,
     name: 'test',
     tag: randomUUID(),
     opening,
-    callback: work,
+    callback,
     retryTransaction: false,
   });
   return committing.then((result) => result === 'committed');
@@ -91,7 +94,7 @@ function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) =
 beforeAll(interceptStatements);
 
 for (const { name, start, isPresent } of DATABASES) {
-  describe.skipIf(!isPresent)(`the store of ${name}`, () => {
+  describe.skipIf(!isPresent)(`the job store on ${name}`, () => {
     let server: Server;
     beforeAll(async () => {
       server = await start();
@@ -100,11 +103,12 @@ for (const { name, start, isPresent } of DATABASES) {
     beforeEach(async () => {
       scene = new Scene(server, '');
       onTestFinished(() => scene.close());
-      // In the first test, these guards create the tables at the same time.
+      // Open three instances at once, so that the first test also covers a race to create the
+      // tables.
       [scene.own] = await Promise.all([scene.open(), scene.open(), scene.open()]);
     });
 
-    test('tells its time and its name', async () => {
+    test("reports the database's time and name", async () => {
       const beforeMs = Date.now();
       const databaseMs = await run(READ_TIME);
       expect(databaseMs).toBeGreaterThanOrEqual(beforeMs - 1);
@@ -113,14 +117,12 @@ for (const { name, start, isPresent } of DATABASES) {
     });
     testRows();
     testOrdering();
-    describe.skipIf(name === 'SQLite')('beside an open transaction (SQLite has one writer)', () =>
-      testLocks(name),
-    );
+    describe.skipIf(name === 'SQLite')('while another transaction is open', () => testLocks(name));
   });
 }
 
 function testRows(): void {
-  test('returns each value as it was written, and null for the others', async () => {
+  test('returns each column as it was written, and null for omitted columns', async () => {
     const nulls = Object.fromEntries(Object.keys(COLUMNS.jobs).map((column) => [column, null]));
     const rows = [
       job(ODD_TEXT, { payload: ODD_TEXT.repeat(4_000), error: '', at_most_once: false }),
@@ -136,7 +138,7 @@ function testRows(): void {
     );
   });
 
-  test('compares and sorts texts as bytes', async () => {
+  test('compares and sorts strings byte by byte', async () => {
     const long = range(5).map((end) => '語'.repeat(500) + end);
     const ids = ['A', 'a', 'a ', 'á', ...long, 'ｚ', '😀', '😁'];
     await add(...ids.toReversed());
@@ -145,13 +147,13 @@ function testRows(): void {
     expect(await listIds({ name: [JOB.toUpperCase(), `${JOB} `] })).toEqual([]);
   });
 
-  test('compares and sorts counts as numbers', async () => {
+  test('compares and sorts integer columns numerically', async () => {
     await run(insert('jobs', [job('a', { commits: 10 }), job('b', { commits: 9 })]));
     expect(await listIds({}, { orderBy: ['commits'] })).toEqual(['b', 'a']);
     expect(await listIds({ commits: { atMost: 9 } })).toEqual(['b']);
   });
 
-  test('finds and counts by lists, ranges and null', async () => {
+  test('filters and counts rows by a list, a range, or null', async () => {
     await run(
       insert('jobs', [
         job('a'),
@@ -185,7 +187,7 @@ function testRows(): void {
     expect(await countTo(4)).toEqual([{ name: JOB, count: 3 }]);
   });
 
-  test('continues a page in both directions', async () => {
+  test('resumes from a cursor in ascending or descending order', async () => {
     await run(
       insert(
         'jobs',
@@ -200,7 +202,7 @@ function testRows(): void {
     }
   });
 
-  test('changes and counts only the rows that are new or match', async () => {
+  test('only writes and counts rows that are new or match the filter', async () => {
     expect([await add('a'), await run(raise('a')), await add('a'), await add('a', 'b')]).toEqual([
       1, 1, 0, 1,
     ]);
@@ -210,7 +212,7 @@ function testRows(): void {
     expect(await listIds()).toEqual(['b']);
   });
 
-  test('put inserts a row, and replaces it', async () => {
+  test('put inserts a new row or replaces an existing one', async () => {
     const key = randomUUID();
     for (const result of ['1', null]) {
       const row = {
@@ -228,14 +230,14 @@ function testRows(): void {
     }
   });
 
-  test('a write with a limit changes the first rows', async () => {
+  test('an update or delete with a limit changes the first rows in sort order', async () => {
     await add(...'edcba');
     expect(await run(take(2))).toBe(2);
     expect(await run(remove('jobs', { where: waiting(), orderBy: ['id'], limit: 1 }))).toBe(1);
     expect(await listIds()).toEqual(['d', 'e']);
   });
 
-  test('setSome only changes the rows in which its column is null', async () => {
+  test('setSome only changes rows where the whereNull column is null', async () => {
     await run(
       insert('jobs', [
         job('a'),
@@ -252,14 +254,14 @@ function testRows(): void {
     expect(rows.map(({ holder }) => holder)).toEqual(['new', 'old', null]);
   });
 
-  test('racing takers each get rows, within their limit, and no row twice', async () => {
+  test('concurrent claims each get at least one row, respect their limit, and never share a row', async () => {
     await add(...range(100));
     const counts = await Promise.all(range(24).map(() => run(take(2))));
     expect(counts.filter((taken) => taken < 1 || taken > 2)).toEqual([]);
     expect(await listIds({ state: 'running', attempts: { atLeast: 2 } })).toEqual([]);
   });
 
-  test('refuses to join what is no transaction', async () => {
+  test("rejects a tx that isn't an open transaction", async () => {
     const jobs = scene.holdfast.defineJob(JOB);
     await expect(async () => jobs.enqueue(undefined, { id: 'a', tx: {} })).rejects.toMatchObject({
       code: 'invalid-argument',
@@ -288,7 +290,7 @@ function testOrdering(): void {
     }
   });
 
-  test('only one job can hold an ordering key, and a second grant is a conflict', async () => {
+  test('giving an ordering key to a second job throws conflict', async () => {
     const [ordering_hash, otherHash] = [randomUUID(), randomUUID()];
     const rows = [...'abc'].map((id) => job(id, { ordering_hash }));
     await run(insert('jobs', [...rows, job('x', { ordering_hash: otherHash })]));
@@ -303,7 +305,7 @@ function testOrdering(): void {
     expect(await listIds({ has_key: true, ordering_hash })).toHaveLength(1);
   });
 
-  test('updateReturning returns the rows that it changed, or else their count', async () => {
+  test('updateReturning returns either the changed rows or their count', async () => {
     await add(...'cadb');
     const change = {
       where: waiting(),
@@ -319,7 +321,7 @@ function testOrdering(): void {
     expect(await takeLast(9)).toBeOneOf([0, []]);
   });
 
-  test("updateReturning only counts rows that are too large to send before they're committed", async () => {
+  test('updateReturning returns a count if the rows are too large to send before the commit', async () => {
     await run(insert('jobs', [job('a', { payload: 'x'.repeat(100_000) })]));
     const change = { where: waiting(), limit: 1, set: { state: 'running' } } as const;
     expect(await run(updateReturning('jobs', ['payload'], change))).toBe(1);
@@ -327,7 +329,7 @@ function testOrdering(): void {
 }
 
 function testLocks(database: string): void {
-  test('a locked row delays no read and no duplicate, and a write only for a moment', async () => {
+  test("a locked row doesn't block reads or duplicate inserts, and makes an update fail quickly", async () => {
     await add('a');
     const leave = await stayInside((stay) => commit(scene.own, [raise('a')], stay));
     expect([await listIds({ commits: 0 }), await add('a')]).toEqual([['a'], 0]);
@@ -337,7 +339,7 @@ function testLocks(database: string): void {
     expect(await leave()).toBe(true);
   });
 
-  test('a duplicate of an effect does not wait for the transaction that stores it', async () => {
+  test("inserting a duplicate effect doesn't wait for the original's store transaction", async () => {
     const { holdfast, tables } = scene.own;
     const leave = await stayInside((stay) =>
       holdfast.effect('a', () => 1, { payload: null, store: stay }),
@@ -361,7 +363,7 @@ function testLocks(database: string): void {
     },
   );
 
-  test('an open start blocks no take and no other start', async () => {
+  test("an uncommitted enqueue doesn't block other inserts or claims", async () => {
     const jobs = scene.holdfast.defineJob(JOB);
     await jobs.enqueue(undefined, { id: 'known' });
     const leave = await stayInside((stay) =>
@@ -376,7 +378,7 @@ function testLocks(database: string): void {
     expect(await listIds()).toEqual([]);
   });
 
-  test('a start finds a job that is newer than the snapshot of its transaction', async () => {
+  test("enqueue detects a duplicate that's newer than its transaction's snapshot", async () => {
     const { client, holdfast } = scene.own;
     const jobs = holdfast.defineJob(JOB);
     const starting = (id: string) => async (tx: unknown) => {
@@ -389,7 +391,7 @@ function testLocks(database: string): void {
   });
 
   test.each(['awaits', 'runs a long statement'])(
-    'evict ends a transaction that %s, by either of its tags',
+    'evict uses either tag to abort a transaction that %s',
     async (state) => {
       const holder = await scene.open();
       const tags = [randomUUID(), randomUUID()];
@@ -412,7 +414,7 @@ function testLocks(database: string): void {
     },
   );
 
-  test('evict spares the next transaction of the connection', async () => {
+  test("evict doesn't abort a later transaction on the same connection", async () => {
     const holder = await scene.open({ poolSize: 1 });
     const [committed, failed] = [randomUUID(), randomUUID()];
     await add('a');
@@ -426,8 +428,8 @@ function testLocks(database: string): void {
     ]);
   });
 
-  test('a write gets the row of a frozen process after its idle limit', async () => {
-    // The default limit would only make the test longer.
+  test('a row that a frozen process has locked becomes writable after the idle timeout', async () => {
+    // The default idle timeout would only make the test slower.
     const frozen = await scene.open({ idleTimeout: '2s' });
     await add('a');
     const leave = await stayInside((stay) =>

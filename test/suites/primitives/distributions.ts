@@ -58,7 +58,7 @@ async function startPair(world: World): Promise<[Replica, Replica]> {
 
 const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
   {
-    name: 'three replicas run one of three names each, and then send only renewals',
+    name: 'three replicas each take one of three names, and then only send renewals',
     async run(world) {
       const replicas = [1, 2, 3].map(() => startReplica(world, ['a', 'b', 'c']));
       await untilEachHolds(world, replicas, 1);
@@ -71,7 +71,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'replicas with different lists run all names, and each only its own',
+    name: 'replicas with different lists cover all names, and each only runs names from its own list',
     async run(world) {
       const lists = [[...'abcd'], [...'cdef'], [...'cd']];
       const replicas = lists.map((list) => startReplica(world, list));
@@ -85,7 +85,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'a name runs from its first listing until the last replica has removed it',
+    name: 'a name keeps running for as long as any replica lists it',
     async run(world) {
       const [first, second] = await startPair(world);
       first.distribution.update([...'uvwxyz']);
@@ -96,7 +96,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'a name that is removed and added again at once runs again',
+    name: "a name that's removed and immediately added back is restarted",
     async run(world) {
       const replica = startReplica(world, ['a']);
       await untilEachHolds(world, [replica], 1);
@@ -106,7 +106,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'a replica that is cut off loses its names, and gets a share when it is back',
+    name: 'a partitioned replica loses its names, and gets a share again when it reconnects',
     async run(world) {
       const [first, second] = await startPair(world);
       first.connection.cut = true;
@@ -117,7 +117,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'all names run again after an outage, with the list that was set during it',
+    name: 'after an outage, replicas run the list of names that was set during the outage',
     async run(world) {
       const pair = await startPair(world);
       for (const { connection } of pair) connection.cut = true;
@@ -128,7 +128,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'work that is slow to stop keeps its name, and a drain waits for it',
+    name: "a callback that's slow to stop keeps its name, and a drain waits for it",
     async run(world) {
       const cleanUp = Promise.withResolvers<void>();
       const slow = startReplica(world, NAMES, { cleanUp: cleanUp.promise });
@@ -138,7 +138,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
       await world.advance(world.ttlMs / 2);
       expectTrue(
         slow.runs.every(({ grant }) => grant.signal.aborted),
-        'the work has its signal',
+        'every callback was aborted',
       );
       expectEqual([slow.held(), next.held(), closing.settled], [NAMES, [], false]);
       cleanUp.resolve();
@@ -147,7 +147,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'stop hands over, although the session goes on',
+    name: "stop hands off a replica's names even though its session stays open",
     async run(world) {
       const [first, second] = await startPair(world);
       await first.client.acquire('other');
@@ -156,7 +156,7 @@ const DISTRIBUTIONS: readonly Omit<PrimitiveCase, 'group'>[] = [
     },
   },
   {
-    name: 'odd names run, and two distributions with the same names do not meet',
+    name: "names with special characters work, and separate distributions don't interfere",
     async run(world) {
       const names = ['a', 'a/a', 'a%2Fa', '/', ' ', '..', '.holdfast', '.holdfast/a', '{ü}*\n🦊'];
       const replicas = ['s', 's/a'].map((distributionName) =>

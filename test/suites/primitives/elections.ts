@@ -34,12 +34,12 @@ const ELECTIONS = [
       expectEqual(second.settled, false);
       await first.resign();
       await world.until(() => second.settled, 'the second to lead');
-      expectTrue((second.value?.token ?? 0) > first.token, 'the token rose');
+      expectTrue((second.value?.token ?? 0) > first.token, 'the token increased');
       expectEqual(first.held, false);
     },
   },
   {
-    name: 'a candidate whose lease has expired while it waited leads only with a new lock request',
+    name: 'a candidate whose lease expired while waiting becomes the leader with a new session',
     run: async (world: World) => {
       const first = await world.client('a').election('e').campaign();
       const { client, connection } = world.connect('b');
@@ -51,7 +51,7 @@ const ELECTIONS = [
       connection.cut = false;
       await first.resign();
       await world.until(() => waiting.settled, 'the candidate to lead');
-      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is another');
+      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is new');
       waiting.value?.ensureHeld();
     },
   },
@@ -91,29 +91,29 @@ const ELECTIONS = [
     },
   },
   {
-    name: 'a proclamation whose answer was lost succeeds in the same term',
+    name: 'a proclamation whose response was lost succeeds in the same term',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const leader = await client.election('e').campaign({ value: '1' });
-      connection.loseAnswers = 1;
+      connection.responsesToLose = 1;
       await world.finish(leader.proclaim('2'), 'the retry');
       const now = await world.client('b').election('e').leader();
       expectEqual([now?.value, now?.token], ['2', leader.token]);
     },
   },
   {
-    name: 'a campaign whose answer was lost creates one candidacy',
+    name: 'a campaign whose response was lost only creates one candidate',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       await keepSession(client);
-      connection.loseAnswers = 1;
+      connection.responsesToLose = 1;
       const leader = await world.finish(client.election('e').campaign({ value: '1' }), 'the retry');
       await leader.resign();
       expectEqual(await world.client('b').election('e').leader(), undefined);
     },
   },
   {
-    name: 'a waiting candidate whose value resembles a lock request record is not taken for the leader',
+    name: "a waiting candidate isn't mistaken for the leader if its value looks like a lock record",
     run: async (world: World) => {
       const value = '{"holder":"x","held":1,"holdfast-held":1}';
       const first = await world.client('a').election('e').campaign({ value });

@@ -1,4 +1,4 @@
-/** Tests locks, including inspecting and breaking them. */
+/** Tests locks, including inspecting and force-releasing them. */
 
 import { eventually } from '#support/waiting.ts';
 import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.ts';
@@ -11,11 +11,11 @@ export function lockCases(): readonly PrimitiveCase[] {
   return [
     ...LOCKS.map((one) => ({ group: 'lock', ...one })),
     ...RETRIES.map((one) => ({ group: 'lock with lost responses', ...one })),
-    ...OPERATOR.map((one) => ({ group: 'lock, seen and broken by an operator', ...one })),
+    ...OPERATOR.map((one) => ({ group: 'lock inspection and forced release', ...one })),
   ];
 }
 
-/** Waits until this many lock requests wait for the lock `a`. */
+/** Waits until the lock `a` has at least `length` waiters. */
 async function waitForQueue(world: World, length: number): Promise<void> {
   const client = world.client('observer');
   while ((await world.finish(client.inspect('a'), 'the queue')).waiters.length < length) {
@@ -25,12 +25,12 @@ async function waitForQueue(world: World, length: number): Promise<void> {
 
 const LOCKS = [
   {
-    name: 'run holds the lock, returns the result, and releases',
+    name: 'withLock holds the lock during the callback, returns its result, and releases the lock',
     run: async (world: World) => {
       const locks = world.client();
       const result = await locks.withLock('orders/42', ({ token, signal, ensureHeld }) => {
         ensureHeld();
-        expectTrue(token > 0 && !signal.aborted, 'a token and a quiet signal');
+        expectTrue(token > 0 && !signal.aborted, "the grant has a token and isn't aborted");
         return 'done';
       });
       expectEqual(result, 'done');
@@ -38,27 +38,27 @@ const LOCKS = [
     },
   },
   {
-    name: 'run throws the error of the callback and still releases',
+    name: "withLock rethrows the callback's error and still releases the lock",
     run: async (world: World) => {
       const locks = world.client();
       const thrown = await locks
         .withLock('a', () => {
-          throw new RangeError('the work failed');
+          throw new RangeError('the callback failed');
         })
         .catch((error: unknown) => error);
-      expectTrue(thrown instanceof RangeError, 'the own error of the work');
+      expectTrue(thrown instanceof RangeError, "the error is the callback's own");
       expectTrue((await locks.tryAcquire('a')) !== undefined, 'free again');
     },
   },
   {
-    name: 'run throws when the grant was lost before the callback ended',
+    name: 'withLock throws lock-lost if the lock was lost before the callback returned',
     run: async (world: World) => {
       const locks = world.client();
-      const work = locks.withLock('a', async (grant) => {
+      const promise = locks.withLock('a', async (grant) => {
         await world.fixture.backend.end(grant.sessionId);
         await world.until(() => !grant.held, 'the loss');
       });
-      const error = await expectError(work, 'lock-lost');
+      const error = await expectError(promise, 'lock-lost');
       expectEqual(error.details.reason, 'revoked');
     },
   },
@@ -89,7 +89,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'tasks of one process exclude each other',
+    name: 'tasks in the same process exclude each other',
     run: async (world: World) => {
       const locks = world.client();
       let inside = 0;
@@ -131,7 +131,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'an aborted wait rejects with the reason of the abort',
+    name: 'an aborted wait throws cancelled and leaves the queue',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       const controller = new AbortController();
@@ -171,8 +171,8 @@ const LOCKS = [
       first.ensureHeld();
       await first.release();
       await world.until(() => waiting.settled, 'its turn');
-      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is another');
-      expectTrue((waiting.value?.token ?? 0) > first.token, 'the token rose');
+      expectTrue(waiting.value?.sessionId !== kept.sessionId, 'the session is new');
+      expectTrue((waiting.value?.token ?? 0) > first.token, 'the token increased');
     },
   },
   {
@@ -195,7 +195,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'release is idempotent and ends the grant before the lock request is gone',
+    name: 'release is idempotent, and aborts the grant before the backend has responded',
     run: async (world: World) => {
       const grant = await world.client().acquire('a');
       const { signal } = grant;
@@ -223,7 +223,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'a call within a grant of the same lock fails, and leaves no lock request',
+    name: 'acquiring a lock within its own grant throws deadlock and leaves no lock request behind',
     run: async (world: World) => {
       const client = world.client();
       const rival = world.client('rival');
@@ -263,7 +263,7 @@ const LOCKS = [
     },
   },
   {
-    name: 'lock-delay delays the next grant after a loss, but not after a release',
+    name: 'lockDelay postpones the next grant after a lost lock, but not after a release',
     run: async (world: World) => {
       const delay = world.ttlMs * 2;
       const next = world.client('next');
@@ -282,7 +282,7 @@ const LOCKS = [
       await world.until(() => !grant.held, 'the loss');
       await world.until(() => waiting.settled, 'the delay to end');
       waiting.value?.ensureHeld();
-      // The delay begins when the lease ends, which is after the connection was cut.
+      // The delay starts when the lease expires, which is always after the connection was cut.
       expectTrue(grantedAtMs - cutAtMs >= delay, 'the next grant comes after the delay');
     },
   },
@@ -290,11 +290,11 @@ const LOCKS = [
 
 const RETRIES = [
   {
-    name: 'an acquire whose answer was lost returns one grant with its original token',
+    name: 'an acquire whose response was lost returns one grant with its original token',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       await keepSession(client);
-      connection.loseAnswers = 1;
+      connection.responsesToLose = 1;
       const grant = await world.finish(client.acquire('a'), 'the retry');
       const { holders, waiters } = await world.client('other').inspect('a');
       expectEqual([holders.length, waiters.length], [1, 0]);
@@ -305,11 +305,11 @@ const RETRIES = [
     },
   },
   {
-    name: 'a release whose answer was lost takes effect once',
+    name: 'a release whose response was lost only takes effect once',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       const grant = await client.acquire('a');
-      connection.loseAnswers = 1;
+      connection.responsesToLose = 1;
       await world.finish(grant.release(), 'the retry');
       const next = await client.acquire('a');
       expectTrue(next.token > grant.token, 'a new lock request');
@@ -323,7 +323,7 @@ const RETRIES = [
       const lossy = connection.inject(onMethod('apply', dropResponse()));
       const controller = new AbortController();
       const attempt = trackSettlement(client.acquire('a', { signal: controller.signal }));
-      await eventually(() => lossy.hits > 0, 'the answer to be lost');
+      await eventually(() => lossy.hits > 0, 'the response to be lost');
       controller.abort();
       lossy.uninstall();
       await world.until(() => attempt.settled, 'the abort');
@@ -352,7 +352,7 @@ const OPERATOR = [
     },
   },
   {
-    name: 'an inspection returns the holder and all waiters in order, with the remaining TTL of their leases',
+    name: 'inspect returns the holder with its remaining TTL, and the waiters in order',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       trackSettlement(
@@ -376,7 +376,7 @@ const OPERATOR = [
     },
   },
   {
-    name: 'breaking a lock tells its holder the reason, and the next waiter gets the lock',
+    name: 'forceRelease tells the holder the reason, and frees the lock for the next caller',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       const { signal } = grant;
@@ -386,12 +386,12 @@ const OPERATOR = [
       expectEqual(grant.lossReason, 'broken');
       expectTrue(String(signal.reason).includes('stuck'), 'the reason');
       const next = await world.client('next').acquire('a');
-      expectTrue(next.token > grant.token, 'the token rose');
+      expectTrue(next.token > grant.token, 'the token increased');
       expectEqual(await operator.forceRelease('b', { reason: 'not held' }), false);
     },
   },
   {
-    name: 'a holder whose lock request was removed notices it by its next renewal',
+    name: 'a holder notices a forced release by its next renewal',
     run: async (world: World) => {
       const grant = await world.client('holder').acquire('a');
       await world.client('operator').forceRelease('a', { reason: '' });

@@ -14,15 +14,15 @@ export function otherCases(): readonly PrimitiveCase[] {
     ...COUNTERS.map((one) => ({ group: 'counter', ...one })),
     ...STOCKS.map((one) => ({ group: 'stock', ...one })),
     ...GROUPS.map((one) => ({ group: 'group', ...one })),
-    ...DATA.map((one) => ({ group: 'once, view and transactions', ...one })),
+    ...DATA.map((one) => ({ group: 'unique claims, views, and transactions', ...one })),
     ...CELLS.map((one) => ({ group: 'compare-and-set', ...one })),
     ...EPOCHS.map((one) => ({ group: 'a restored backend', ...one })),
-    ...REFUSALS.map((one) => ({ group: 'refusals of guards', ...one })),
+    ...REJECTIONS.map((one) => ({ group: 'rejections reported by guards', ...one })),
   ];
 }
 
-/** The reads before a write must not use up the losses. */
-function loseWriteAnswers(connection: FaultyConnection, count: number): void {
+/** Drops the responses to the next `count` writes, without affecting any reads that come first. */
+function loseWriteResponses(connection: FaultyConnection, count: number): void {
   for (let nth = 1; nth <= count; nth++)
     connection.inject(onMethod('apply', dropResponse(), connection.calls('apply') + nth));
 }
@@ -63,26 +63,26 @@ const BARRIERS = [
 
 const COUNTERS = [
   {
-    name: 'concurrent additions of several processes and tasks all count',
+    name: 'concurrent additions from several processes and tasks are all counted',
     run: async (world: World) => {
       const clients = ['a', 'b', 'c'].map((name) => world.client(name));
-      const works = clients.flatMap((client) =>
+      const pending = clients.flatMap((client) =>
         Array.from({ length: 10 }, () => client.counter('c').add(1)),
       );
-      const values = await world.finish(Promise.all(works), 'all additions', world.ttlMs * 50);
+      const values = await world.finish(Promise.all(pending), 'all additions', world.ttlMs * 50);
       expectEqual(new Set(values).size, 30);
       expectEqual(await clients[0]?.counter('c').get(), 30n);
     },
   },
   {
-    name: 'an addition whose answer was lost counts once and returns its original result',
+    name: 'an addition whose response was lost counts once and returns its original result',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const counter = client.counter('c');
       await counter.add(10);
       for (const lost of [1, 2, 3]) {
         const before = await counter.get();
-        loseWriteAnswers(connection, lost);
+        loseWriteResponses(connection, lost);
         expectEqual(await world.finish(counter.add(5), 'the retry'), before + 5n);
         expectEqual(await counter.get(), before + 5n);
       }
@@ -94,7 +94,7 @@ const COUNTERS = [
 
 const STOCKS = [
   {
-    name: 'concurrent shares never have more units than the stock, and all units come back',
+    name: 'concurrent shares never exceed the stock, and unused units are returned',
     run: async (world: World) => {
       const stocks = ['a', 'b', 'c'].map((name) => world.client(name).stock('s'));
       await stocks[0]!.add(10);
@@ -125,7 +125,8 @@ const GROUPS = [
       const a = await world.client('a').group('g').join({ value: 'A' });
       const { client, connection } = world.connect('b');
       const b = await client.group('g').join({ value: 'B' });
-      // An observer may skip a value that is replaced quickly.
+      // Wait for each event before continuing, because an observer may skip a value that's replaced
+      // quickly.
       await world.until(() => events.length === 2, 'both members');
       await a.update('A2');
       await world.until(() => events.length === 3, 'the changes');
@@ -144,7 +145,7 @@ const GROUPS = [
     },
   },
   {
-    name: 'a member that closes its client has left, and not failed',
+    name: 'a member that closes its client is reported as left rather than failed',
     run: async (world: World) => {
       const member = world.client('a');
       await member.group('g').join();
@@ -168,7 +169,7 @@ const DATA = [
       expectEqual(await unique.release('ada-2'), false);
       expectEqual((await unique.owner())?.by, 'ada-1');
       expectEqual(await unique.release('ada-1'), true);
-      expectTrue((await unique.claim('ada-2')).token > token, 'the token rose');
+      expectTrue((await unique.claim('ada-2')).token > token, 'the token increased');
     },
   },
   {
@@ -206,17 +207,17 @@ const DATA = [
         });
       await deposit(1);
       for (const lost of [1, 2]) {
-        loseWriteAnswers(connection, lost);
+        loseWriteResponses(connection, lost);
         await world.finish(deposit(10), 'the retry');
       }
       expectEqual((await client.cell('account').get())?.value, '21');
     },
   },
   {
-    name: 'conflicting transaction functions run again until each has taken effect',
+    name: 'conflicting transaction functions are retried until all of them commit',
     run: async (world: World) => {
       const clients = ['a', 'b', 'c'].map((name) => world.client(name));
-      const works = clients.flatMap((client) =>
+      const pending = clients.flatMap((client) =>
         Array.from({ length: 5 }, () =>
           client.transact(async (transaction) => {
             const record = await transaction.get('sum');
@@ -224,12 +225,12 @@ const DATA = [
           }),
         ),
       );
-      await world.finish(Promise.all(works), 'all transactions', world.ttlMs * 100);
+      await world.finish(Promise.all(pending), 'all transactions', world.ttlMs * 100);
       expectEqual((await world.client().cell('sum').get())?.value, '15');
     },
   },
   {
-    name: 'a transaction that requires a grant fails after the grant has ended',
+    name: 'a transaction that requires a grant fails after the grant is released',
     run: async (world: World) => {
       const locks = world.client();
       const grant = await locks.acquire('a');
@@ -286,13 +287,13 @@ const CELLS = [
     },
   },
   {
-    name: 'reports success, and not a conflict with itself, if its response is lost',
+    name: 'succeeds instead of conflicting with its own write if its response is lost',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const cell = client.cell('cell');
       const first = (await cell.compareAndSet(0, 'a'))!;
       const sent = connection.calls('apply');
-      loseWriteAnswers(connection, 1);
+      loseWriteResponses(connection, 1);
       const version = await world.finish(cell.compareAndSet(first, 'b'), 'the retry');
       expectTrue(connection.calls('apply') >= sent + 2, 'the write was sent twice');
       expectEqual(await cell.get(), { key: 'cell', value: 'b', version });
@@ -322,7 +323,7 @@ const CELLS = [
 
 const EPOCHS = [
   {
-    name: 'in an epoch that begins above a mark, the next token exceeds that mark',
+    name: 'after a new epoch starts above a high-water mark, the next token exceeds that mark',
     run: async (world: World) => {
       const locks = world.client();
       const grant = await locks.acquire('a');
@@ -334,7 +335,7 @@ const EPOCHS = [
     },
   },
   {
-    name: 'a view is refreshed in a new epoch',
+    name: 'a view can still be refreshed after a new epoch starts',
     run: async (world: World) => {
       const view = world.client().view('v/');
       await world.finish(view.ready(), 'the first reading');
@@ -344,7 +345,7 @@ const EPOCHS = [
     },
   },
   {
-    name: 'a unique claim that is made again in a new epoch exceeds all marks of the old one',
+    name: 'repeating a unique claim in a new epoch returns a token above those of the old epoch',
     run: async (world: World) => {
       const unique = world.client('a').unique('name');
       const above = (await unique.claim('me')).token + 1_000;
@@ -356,7 +357,7 @@ const EPOCHS = [
     },
   },
   {
-    name: 'a grant ends with its epoch, and the next one has a higher token',
+    name: 'a grant is lost when a new epoch starts, and the next grant has a higher token',
     run: async (world: World) => {
       const locks = world.client();
       const first = await locks.group('g').join({ value: 'a' });
@@ -374,9 +375,9 @@ const EPOCHS = [
   },
 ];
 
-const REFUSALS = [
+const REJECTIONS = [
   {
-    name: 'repeated refusals of one stale holder create one record, which expires',
+    name: 'repeated rejections of one stale holder create a single record that expires',
     run: async (world: World) => {
       const { client: locks, connection } = world.connect('guard');
       const sessions = new Set<string>();
@@ -385,8 +386,8 @@ const REFUSALS = [
         if (call.method === 'apply') sessions.add(call.request.session);
         return undefined;
       });
-      const refusal = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
-      for (let i = 0; i < 50; i++) locks.reportRejection(refusal);
+      const rejection = { guard: 'file', resource: 'orders', token: 33, mark: 34 };
+      for (let i = 0; i < 50; i++) locks.reportRejection(rejection);
       await world.finish(locks.close(), 'the client to close');
       const { backend } = world.client('other');
       const query = { prefix: `${world.fixture.namespace}.holdfast/rejected/33/`, limit: 10 };
@@ -399,7 +400,7 @@ const REFUSALS = [
     },
   },
   {
-    name: 'reporting a refusal does not block when the backend is unreachable',
+    name: "reporting a rejection doesn't block when the backend is unreachable",
     run: async (world: World) => {
       const { client, connection } = world.connect('guard');
       connection.cut = true;

@@ -9,7 +9,7 @@ export function ownedCases(): readonly PrimitiveCase[] {
 const FIRST = { owner: 'first', ttl: null };
 const SECOND = { owner: 'second', ttl: null };
 
-/** Each call stands for another process. */
+/** Returns the owned locks of a new client, so that each call acts as a different process. */
 const locksOf = (world: World) => world.client().ownedLocks;
 
 async function waitForWaiters(world: World, name: string, count: number): Promise<void> {
@@ -19,7 +19,7 @@ async function waitForWaiters(world: World, name: string, count: number): Promis
 
 const CASES = [
   {
-    name: 'a lock without expiry outlives its client, and only its owner renews or releases it',
+    name: 'a lock without a TTL outlives its client, and only its owner can renew or release it',
     run: async (world: World) => {
       const client = world.client();
       const grants = await client.ownedLocks.acquire('a', FIRST);
@@ -38,18 +38,18 @@ const CASES = [
     },
   },
   {
-    name: 'an owned lock expires after its last TTL, and the waiter gets a higher token',
+    name: 'an owned lock expires with the TTL of its last renewal, and the waiter gets a higher token',
     run: async (world: World) => {
       const locks = locksOf(world);
       const [first] = await locks.acquire('a', FIRST);
       await locks.renew('a', { ...FIRST, ttl: world.ttlMs });
       const [second] = await world.finish(locksOf(world).acquire('a', SECOND), 'the expiry');
-      expectTrue(second!.token > first!.token, 'the token rose');
+      expectTrue(second!.token > first!.token, 'the token increased');
       await expectError(locks.renew('a', FIRST), 'lock-lost');
     },
   },
   {
-    name: 'a cooldown lasts for its time, and longer than the client that began it',
+    name: 'a cooldown lasts for its full duration, even after its client has closed',
     run: async (world: World) => {
       const time = `${3 * world.ttlMs}ms`;
       const first = world.client('first');
@@ -64,7 +64,7 @@ const CASES = [
     },
   },
   {
-    name: 'an owner acquires its lock again only on request, and a failed call keeps what it had',
+    name: 'an owner can only reacquire a lock with reentrant, and keeps it if that call fails',
     run: async (world: World) => {
       const locks = locksOf(world);
       const [grant] = await locks.acquire('a', FIRST);
@@ -81,7 +81,7 @@ const CASES = [
     },
   },
   {
-    name: 'two reentrant waiters of one owner do not wait for each other',
+    name: "two reentrant waiters with the same owner don't block each other",
     run: async (world: World) => {
       const grant = await world.client().acquire('a');
       const acquire = () => locksOf(world).acquire('a', { ...FIRST, reentrant: true });
@@ -93,7 +93,7 @@ const CASES = [
     },
   },
   {
-    name: 'owners take no names, or 40 in opposite orders',
+    name: 'owners can acquire an empty list, or the same 40 names in opposite orders',
     run: async (world: World) => {
       const names = Array.from({ length: 40 }, (_, at) => `item/${at}`);
       const cycle = async (owner: string, some: string[]): Promise<void> => {
@@ -109,7 +109,7 @@ const CASES = [
     },
   },
   {
-    name: 'simultaneous renewals all succeed, and none undoes a release',
+    name: "concurrent renewals all succeed, but can't undo a release",
     run: async (world: World) => {
       const grants = await locksOf(world).acquire('a', FIRST);
       const renewAll = () => [1, 2, 3].map(() => locksOf(world).renew('a', FIRST));
@@ -121,7 +121,7 @@ const CASES = [
     },
   },
   {
-    name: 'a waiter that is cut off loses its earlier names, and takes them again before it succeeds',
+    name: 'a partitioned waiter loses the locks that it already had, and reacquires them before returning',
     run: async (world: World) => {
       const locks = locksOf(world);
       await locks.acquire('b', SECOND);

@@ -1,12 +1,15 @@
 /**
- * Waits in real time when the primitive suite runs on real servers. Also waits for a busy server's
- * pending responses.
+ * Waits in real time when the primitive suite runs on real servers, and then gives a busy server
+ * time to send its pending responses.
  */
 import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import type { Fixture } from './world.ts';
 
-/** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */
+/**
+ * The longest wait for pending responses. It needs a limit because some requests are meant to block
+ * or never get a response.
+ */
 const RESPONSE_MS_MAX = 5_000;
 const POLL_MS = 5;
 

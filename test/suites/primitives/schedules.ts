@@ -14,7 +14,7 @@ const EVERY_SECOND = '* * * * * *';
 
 const SCHEDULES = [
   {
-    name: 'several clients start each run once, with increasing tokens',
+    name: 'each scheduled run starts once across several clients, with increasing tokens',
     run: async (world: World) => {
       const runs: ScheduledRun[] = [];
       for (const name of ['a', 'b', 'c']) {
@@ -24,7 +24,7 @@ const SCHEDULES = [
       const moments = runs.map(({ scheduledAt }) => scheduledAt.getTime());
       expectEqual(moments, [...new Set(moments)].sort());
       for (const [i, { token }] of runs.entries()) {
-        expectTrue(i === 0 || token > runs[i - 1]!.token, 'the token rose');
+        expectTrue(i === 0 || token > runs[i - 1]!.token, 'the token increased');
       }
     },
   },
@@ -45,8 +45,8 @@ const SCHEDULES = [
       connection.cut = true;
       await world.until(() => runs.length === 2, 'the second attempt', 60_000);
       expectEqual([runs[1]?.id, runs[1]?.attempt], [runs[0]?.id, 2]);
-      expectTrue(runs[1]!.token > runs[0]!.token, 'the token rose');
-      expectTrue(runs[0]!.signal.aborted, 'the first attempt was told');
+      expectTrue(runs[1]!.token > runs[0]!.token, 'the token increased');
+      expectTrue(runs[0]!.signal.aborted, 'the first attempt was aborted');
       await world.finish(other.stop(), 'the end of the run', 60_000);
       const last = await world.finish(other.lastRun(), 'the last run', 60_000);
       expectEqual([last?.state, last?.attempt], ['completed', 2]);

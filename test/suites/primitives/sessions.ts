@@ -33,26 +33,29 @@ const SESSIONS = [
       });
       connection.cut = true;
       const second = await world.finish(next, 'the lock to be free');
-      expectTrue(!overlap, 'the first holder still believed when the second had the lock');
+      expectTrue(
+        !overlap,
+        'the first holder still thought it had the lock when the second acquired it',
+      );
       expectEqual(grant.lossReason, 'unreachable');
-      expectTrue(second.token > grant.token, 'the token rose');
+      expectTrue(second.token > grant.token, 'the token increased');
       expectTrue(HoldfastError.is(signal.reason, 'lock-lost'), 'the signal carries the loss');
     },
   },
   {
-    name: 'a lost renewal answer does not lose the lease',
+    name: "losing a renewal's response doesn't lose the lease",
     run: async (world: World) => {
       const { client, connection } = world.connect('first');
       const grant = await client.acquire('a');
       for (let i = 0; i < 6; i++) {
-        connection.loseAnswers = 1;
+        connection.responsesToLose = 1;
         await world.advance(world.ttlMs / 2);
       }
       grant.ensureHeld();
     },
   },
   {
-    name: 'a revoked lease ends the session with its reason at the next renewal',
+    name: 'a holder finds out at its next renewal that its lease was revoked',
     run: async (world: World) => {
       const client = world.client();
       const grant = await client.acquire('a');
@@ -63,15 +66,15 @@ const SESSIONS = [
     },
   },
   {
-    name: 'after a loss the client continues with a new session and a higher token',
+    name: 'after losing a lock, a client can reacquire it with a new session and a higher token',
     run: async (world: World) => {
       const client = world.client();
       const grant = await client.acquire('a');
       await world.fixture.backend.end(grant.sessionId);
       await world.until(() => !grant.held, 'the loss');
       const again = await client.acquire('a');
-      expectTrue(again.token > grant.token, 'the token rose');
-      expectTrue(again.sessionId !== grant.sessionId, 'the session is another');
+      expectTrue(again.token > grant.token, 'the token increased');
+      expectTrue(again.sessionId !== grant.sessionId, 'the session is new');
     },
   },
   {
@@ -88,7 +91,7 @@ const SESSIONS = [
     },
   },
   {
-    name: 'the sessions of one client end independently',
+    name: "ending one of a client's sessions doesn't affect the others",
     run: async (world: World) => {
       const client = world.client();
       const one = await client.acquire('a');
@@ -101,7 +104,7 @@ const SESSIONS = [
     },
   },
   {
-    name: 'a client that holds nothing sends nothing after one TTL',
+    name: 'a client that holds no locks stops sending requests after one TTL',
     run: async (world: World) => {
       const { client, connection } = world.connect('idle');
       await client.withLock('a', () => {});

@@ -15,7 +15,10 @@ export function sharedLockCases(): readonly PrimitiveCase[] {
 
 type TryAcquire = (client: LockClient, name: string) => Promise<Grant | undefined>;
 
-/** Guards see the full name, including the namespace. So each full name must have one holder across namespaces. */
+/**
+ * Guards see a lock's full name, including its namespace, so clients in different namespaces must
+ * exclude each other if their full names match.
+ */
 const NAMESPACES = Object.entries<TryAcquire>({
   lock: (client, name) => client.tryAcquire(name),
   'multi-lock': (client, name) => client.tryAcquire([name]),
@@ -27,7 +30,7 @@ const NAMESPACES = Object.entries<TryAcquire>({
       .campaign({ waitTimeout: 0 })
       .catch(() => undefined),
 }).map(([primitive, tryAcquire]) => ({
-  name: `a ${primitive} has one holder for each whole name, also from different namespaces`,
+  name: `a ${primitive} excludes clients in other namespaces that use the same full name`,
   run: async (world: World) => {
     const inner = world.client('inner', { namespace: `${world.fixture.namespace}shop/` });
     const held = await tryAcquire(world.client('outer'), 'shop/stock');
@@ -41,7 +44,7 @@ const NAMESPACES = Object.entries<TryAcquire>({
 
 const READ_WRITE = [
   {
-    name: 'readers share the lock, a writer has it exclusively',
+    name: 'readers share the lock, and a writer holds it exclusively',
     run: async (world: World) => {
       const lock = world.client('one').readWriteLock('a');
       const other = world.client('other').readWriteLock('a');
@@ -75,7 +78,7 @@ const READ_WRITE = [
     },
   },
   {
-    name: 'the token of a reader is between those of the previous and the next writer',
+    name: "a reader's token is above the previous writer's and below the next writer's",
     run: async (world: World) => {
       const lock = world.client('one').readWriteLock('a');
       const writer = await lock.acquire('write');
@@ -88,7 +91,7 @@ const READ_WRITE = [
     },
   },
   {
-    name: 'a writer waits for all earlier readers, in any order of their release',
+    name: 'a writer waits for all earlier readers, whichever order they release in',
     run: async (world: World) => {
       const readers = [];
       for (const name of ['r1', 'r2', 'r3']) {
@@ -129,9 +132,9 @@ const SEMAPHORE = [
     run: async (world: World) => {
       const held = await world.client('first').semaphore('s', 1).acquire();
       const order: string[] = [];
-      const works = [];
+      const calls = [];
       for (const name of ['b', 'c', 'd']) {
-        works.push(
+        calls.push(
           world
             .client(name)
             .semaphore('s', 1)
@@ -141,12 +144,12 @@ const SEMAPHORE = [
       }
       expectEqual(await world.client('late').semaphore('s', 1).tryAcquire(), undefined);
       await held.release();
-      await world.finish(Promise.all(works), 'all to have a permit');
+      await world.finish(Promise.all(calls), 'all to have a permit');
       expectEqual(order, ['b', 'c', 'd']);
     },
   },
   {
-    name: 'the permit of a lost session is granted again only after its holder has stopped',
+    name: "a lost session's permit is only granted again after its holder has stopped",
     run: async (world: World) => {
       const { client, connection } = world.connect('lost');
       const permit = await client.semaphore('s', 1).acquire();
@@ -154,7 +157,7 @@ const SEMAPHORE = [
       connection.cut = true;
       await world.until(() => waiting.settled, 'the permit');
       expectEqual(permit.held, false);
-      expectTrue((waiting.value?.token ?? 0) > permit.token, 'the token rose');
+      expectTrue((waiting.value?.token ?? 0) > permit.token, 'the token increased');
     },
   },
   {
@@ -171,13 +174,13 @@ const SEMAPHORE = [
     },
   },
   {
-    name: 'an acquire whose answer was lost takes one permit',
+    name: 'an acquire whose response was lost only takes one permit',
     run: async (world: World) => {
       const { client, connection } = world.connect('p');
       await keepSession(client);
       const semaphore = client.semaphore('s', 3);
       const attempt = semaphore.acquire();
-      connection.loseAnswers = 2;
+      connection.responsesToLose = 2;
       const permit = await world.finish(attempt, 'the retry');
       const others = [];
       for (let i = 0; i < 3; i++) {
@@ -188,7 +191,7 @@ const SEMAPHORE = [
     },
   },
   {
-    name: 'the number of permits may rise while permits are held',
+    name: 'the number of permits can be increased while permits are held',
     run: async (world: World) => {
       await world.client().semaphore('s', 1).acquire();
       const raised = world.client('x').semaphore('s', 2);
@@ -200,7 +203,7 @@ const SEMAPHORE = [
 
 const MULTI_LOCK = [
   {
-    name: 'a multi-lock acquires all locks or none, and queues with single locks',
+    name: 'a multi-lock acquires all of its locks or none, and waits in the same queues as single locks',
     run: async (world: World) => {
       const single = await world.client('single').acquire('b');
       const many = world.client('many');
@@ -216,19 +219,19 @@ const MULTI_LOCK = [
     },
   },
   {
-    name: 'multi-locks in opposite order do not deadlock',
+    name: "multi-locks that list their names in opposite orders don't deadlock",
     run: async (world: World) => {
       const names = ['a', 'b', 'c'];
       const rounds = [names, [...names].reverse(), ['b', 'c'], ['a', 'c'], names];
       let inside = 0;
-      const works = rounds.map((wanted, i) =>
+      const calls = rounds.map((wanted, i) =>
         world.client(`p${i}`).withLock(wanted, async () => {
           expectEqual(++inside, 1, 'holders');
           await world.fixture.backend.status();
           inside--;
         }),
       );
-      await world.finish(Promise.all(works), 'all multi-locks', world.ttlMs * 20);
+      await world.finish(Promise.all(calls), 'all multi-locks', world.ttlMs * 20);
     },
   },
 ];

@@ -27,8 +27,8 @@ export interface Fixture {
   /** A short TTL that the backend supports. */
   readonly ttlMs: number;
   /**
-   * Lets time pass. With a manual clock, calls `settle` after each timer. `isIdle` returns true if
-   * no request waits for its answer.
+   * Advances time by `ms`. With a manual clock, it calls `settle` after each timer. `isIdle`
+   * returns true if no request is waiting for a response.
    */
   advance(ms: number, settle: () => Promise<void>, isIdle: () => boolean): Promise<void>;
   dispose(): Promise<void>;
@@ -42,12 +42,12 @@ export interface PrimitiveCase {
   run(world: World): Promise<void>;
 }
 
-/** The connection between a client and the store. It can be cut, and it can lose answers. */
+/** The connection between a client and the store. Tests can cut it or make it lose responses. */
 export class FaultyConnection extends FaultyWrapper {
   #partition: InstalledFault | undefined;
-  /** How many of the next answers are lost. Their requests are still executed. */
-  loseAnswers = 0;
-  /** The number of requests that wait for their answer. */
+  /** How many of the next responses to drop. Their requests are still executed. */
+  responsesToLose = 0;
+  /** The number of requests that are waiting for a response. */
   inflight = 0;
 
   set cut(isCut: boolean) {
@@ -63,14 +63,17 @@ export class FaultyConnection extends FaultyWrapper {
     signal?: AbortSignal,
   ): Promise<T> {
     this.inflight++;
-    const answer = await super.call(message, send, signal).finally(() => this.inflight--);
-    if (this.loseAnswers === 0) return answer;
-    this.loseAnswers--;
-    throw lost('the answer was lost');
+    const response = await super.call(message, send, signal).finally(() => this.inflight--);
+    if (this.responsesToLose === 0) return response;
+    this.responsesToLose--;
+    throw lost('the response was lost');
   }
 }
 
-/** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */
+/**
+ * How many event loop turns to wait for pending responses. It needs a limit because some requests
+ * are meant to block or never get a response.
+ */
 const IDLE_TURNS_MAX = 1_000;
 
 export class World {
@@ -85,7 +88,7 @@ export class World {
     return this.fixture.ttlMs;
   }
 
-  /** Creates a client like that of another process, with its own connection and sessions. */
+  /** Creates a client that acts as a separate process, with its own connection and sessions. */
   connect(
     holder: string,
     options: LockClientOptions = {},
@@ -110,7 +113,7 @@ export class World {
     return this.connect(holder, options).client;
   }
 
-  /** Lets time pass, and waits for the answers to all requests that are due by then. */
+  /** Advances time, and waits for every response that's due by then. */
   advance(ms: number): Promise<void> {
     return this.fixture.advance(
       ms,
@@ -143,21 +146,21 @@ export class World {
     }
   }
 
-  /** Lets time pass until `work` settles, and returns its result. */
-  async finish<T>(work: Promise<T>, what: string, withinMs?: number): Promise<T> {
+  /** Advances time until a promise settles, and returns its result. */
+  async finish<T>(promise: Promise<T>, what: string, withinMs?: number): Promise<T> {
     let settled = false;
     const done = (): void => {
       settled = true;
     };
-    work.then(done, done);
+    promise.then(done, done);
     await this.until(() => settled, what, withinMs);
-    return await work;
+    return await promise;
   }
 
   async dispose(): Promise<void> {
     for (const { connection } of this.#clients) {
       connection.cut = false;
-      connection.loseAnswers = 0;
+      connection.responsesToLose = 0;
     }
     const closing = Promise.all(this.#clients.map(({ client }) => client.close()));
     await this.finish(closing, 'the clients to close', this.ttlMs * 20);
@@ -165,13 +168,13 @@ export class World {
   }
 }
 
-/** Makes the client open its session, and keep it while the returned grant is held. */
+/** Opens the client's session and keeps it open by holding a lock. Returns that lock's grant. */
 export function keepSession(client: LockClient): Promise<Grant> {
   return client.acquire(`kept by ${client.identity.holder}`);
 }
 
 /** Records whether and how a promise settles, without waiting for it. */
-export function trackSettlement<T>(work: Promise<T>): {
+export function trackSettlement<T>(promise: Promise<T>): {
   settled: boolean;
   value: T | undefined;
   error: unknown;
@@ -181,7 +184,7 @@ export function trackSettlement<T>(work: Promise<T>): {
     value: undefined,
     error: undefined,
   };
-  work.then(
+  promise.then(
     (value) => {
       seen.settled = true;
       seen.value = value;

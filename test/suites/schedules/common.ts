@@ -1,4 +1,7 @@
-/** The scheduling rules of `holdfast.schedule`. The cases that wait for a TTL come first. */
+/**
+ * Tests the scheduling rules of `holdfast.schedule`. The cases that wait for a TTL come first,
+ * because they're the slowest.
+ */
 import { once } from 'node:events';
 import { expect, test } from 'vitest';
 import {
@@ -6,12 +9,12 @@ import {
   EACH_MINUTE,
   NAME,
   type OpenScheduler,
+  type RunCallback,
   Scene,
   type Scheduler,
-  type Work,
 } from './scene.ts';
 
-const hang: Work = async ({ signal }) => {
+const hang: RunCallback = async ({ signal }) => {
   await once(signal, 'abort');
   signal.throwIfAborted();
 };
@@ -20,12 +23,12 @@ function fail(): never {
   throw new Error('no paper');
 }
 
-export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
+export function testCommonBehavior(open: OpenScheduler<Scheduler>): void {
   const check = (name: string, run: (scene: Scene) => Promise<void>) =>
     test.concurrent(name, CASE_LIMIT, async (context) => run(await Scene.open(open, context)));
 
   check(
-    'a new pattern replaces the old one from now on, until it is rolled back',
+    'a new cron pattern applies to future runs, and the old one returns after a rollback',
     async (scene) => {
       await scene.start({ cron: '2,4,7 * * * *' });
       await scene.reach(2, 3);
@@ -43,13 +46,13 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
 
   for (const [event, interrupt] of [
     ['crash', 'freeze'],
-    ['hand-over', 'close'],
+    ['handoff', 'close'],
   ] as const) {
     for (const atMostOnce of [false, true]) {
       check(
-        `after a ${event}, a run ${atMostOnce ? 'with atMostOnce has failed' : 'without retries runs again'}`,
+        `after a ${event}, ${atMostOnce ? 'an atMostOnce run fails' : 'a run restarts even without retries'}`,
         async (scene) => {
-          const first = await scene.start({ work: hang, atMostOnce });
+          const first = await scene.start({ callback: hang, atMostOnce });
           await scene.reach(1);
           await scene.expectBegun(1);
           await first[interrupt]();
@@ -65,7 +68,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     }
   }
 
-  check('three replicas run each run once', async (scene) => {
+  check('each scheduled run starts once across three replicas', async (scene) => {
     await Promise.all([scene.start(), scene.start(), scene.start()]);
     const history: string[] = [];
     for (const minute of [1, 2, 3]) {
@@ -76,12 +79,15 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     expect(scene.begun).toEqual([1, 2, 3]);
   });
 
-  check('a run that was due under the old pattern still runs', async (scene) => {
-    await (await scene.start({ cron: '1 * * * *' })).close();
-    await scene.passUntil(2);
-    await scene.start({ cron: '30 * * * *' });
-    await scene.expectHistory('1 completed');
-  });
+  check(
+    'a run that came due under the old cron pattern still starts after the pattern changes',
+    async (scene) => {
+      await (await scene.start({ cron: '1 * * * *' })).close();
+      await scene.passUntil(2);
+      await scene.start({ cron: '30 * * * *' });
+      await scene.expectHistory('1 completed');
+    },
+  );
 
   for (const [options, history] of [
     [{ missed: 'skip' }, ['1 skipped']],
@@ -90,7 +96,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     [{ missed: 'all', missedMax: 2 }, ['1 skipped', '2 completed', '3 completed']],
   ] as const) {
     check(
-      `three missed runs with ${JSON.stringify(options)} end as ${history.join(', ')}`,
+      `three missed runs with ${JSON.stringify(options)} are recorded as ${history.join(', ')}`,
       async (scene) => {
         const cron = '1-3 * * * *';
         await (await scene.start({ cron })).close();
@@ -108,10 +114,10 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     ['allow', [1, 2, 3], [1, 2, 3]],
   ] as const) {
     check(
-      `with overlap '${overlap}', two replicas run [${all}] of three overlapping runs`,
+      `with overlap '${overlap}', two replicas start runs [${all}] out of three that overlap`,
       async (scene) => {
         const gate = Promise.withResolvers<void>();
-        for (const _ of [1, 2]) await scene.start({ overlap, work: () => gate.promise });
+        for (const _ of [1, 2]) await scene.start({ overlap, callback: () => gate.promise });
         for (const minute of [1, 2, 3]) {
           await scene.reach(minute);
           await scene.expectBegun(...meanwhile.slice(0, minute));
@@ -129,7 +135,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     const signals: AbortSignal[] = [];
     await scene.start({
       overlap: 'cancel',
-      work: (run) => signals.push(run.signal) === 1 && hang(run),
+      callback: (run) => signals.push(run.signal) === 1 && hang(run),
     });
     await scene.reach(1);
     await scene.expectBegun(1);
@@ -153,7 +159,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     check(
       `an error fails only its own run, without a retry (${JSON.stringify(options)})`,
       async (scene) => {
-        await scene.start({ ...options, work: () => scene.begun.length === 1 && fail() });
+        await scene.start({ ...options, callback: () => scene.begun.length === 1 && fail() });
         await scene.reach(1);
         await scene.expectHistory('1 failed');
         await scene.reach(2);
@@ -165,7 +171,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   check(
     'the backoff doubles between retries, and the run fails after the last retry',
     async (scene) => {
-      await scene.start({ cron: '1 * * * *', retries: 2, backoff: '1m', work: fail });
+      await scene.start({ cron: '1 * * * *', retries: 2, backoff: '1m', callback: fail });
       for (const [minute, attempts] of [
         [1, 1],
         [1.8, 1],
@@ -181,8 +187,8 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     },
   );
 
-  check('a run fails at its time limit', async (scene) => {
-    await scene.start({ timeout: '20s', work: hang });
+  check('a run fails when it exceeds its timeout', async (scene) => {
+    await scene.start({ timeout: '20s', callback: hang });
     await scene.reach(1);
     await scene.expectBegun(1);
     await scene.expectStatus({ isRunning: true });
@@ -200,7 +206,7 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
     }
   });
 
-  check('a wrong definition is refused at once, and stores nothing', async ({ operator }) => {
+  check("an invalid schedule throws immediately and isn't stored", async ({ operator }) => {
     for (const [cron, options, text] of [
       [EACH_MINUTE, { atMostOnce: true, retries: 1 }, 'atMostOnce'],
       [EACH_MINUTE, { historyMax: 0 }, 'historyMax'],

@@ -12,7 +12,7 @@ import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
 import { Transaction } from '../../../packages/holdfast/src/database/transaction.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import type { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
-import { testCommonBehaviour } from './common.ts';
+import { testCommonBehavior } from './common.ts';
 import {
   BEGIN_MS,
   CASE_LIMIT,
@@ -31,10 +31,13 @@ interface DatabaseScheduler extends Scheduler {
   readonly statements: string[];
 }
 
-type Step = 'before the decision commits' | 'after the work has committed';
+type Step = 'before the decision commits' | 'after the callback commits';
 
 const FIRST_RUN = new Date(BEGIN_MS + 60_000).toISOString();
-/** By the clock of a replica, what it awaits at each step of its transactions. */
+/**
+ * The hook that each replica awaits at every `Step` of its transactions, keyed by the replica's
+ * clock.
+ */
 const hooks = new WeakMap<Clock, (step: Step) => unknown>();
 
 export function testDatabaseSchedules(name: StoreName): void {
@@ -46,11 +49,12 @@ export function testDatabaseSchedules(name: StoreName): void {
     const holdfast = await notes.guard({ locks, clock });
     return {
       ...{ holdfast, notes, clock, statements, controls: holdfast.schedules },
-      define(cron, work, options) {
-        // A transaction of SQLite cannot await, so slow work is a job with a pattern there.
+      define(cron, callback, options) {
+        // SQLite transactions can't await, so use a job with a cron pattern for callbacks that may
+        // be slow.
         if (name === 'sqlite')
-          holdfast.defineJob(NAME, (run) => work(run), { cron, retries: 0, ...options });
-        else holdfast.schedule(NAME, cron, (_, run) => work(run), options);
+          holdfast.defineJob(NAME, (run) => callback(run), { cron, retries: 0, ...options });
+        else holdfast.schedule(NAME, cron, (_, run) => callback(run), options);
       },
       async readStatus(nowMs) {
         const [one] = await holdfast.schedules.list();
@@ -73,12 +77,12 @@ export function testDatabaseSchedules(name: StoreName): void {
   const check = (title: string, run: (scene: Scene<DatabaseScheduler>) => Promise<void>) =>
     test.concurrent(title, CASE_LIMIT, async (context) => run(await Scene.open(open, context)));
 
-  testCommonBehaviour(open);
+  testCommonBehavior(open);
 
-  // On SQLite, no process can end the transaction of another.
+  // SQLite skips this case, because one process can't abort another's transaction there.
   if (name !== 'sqlite')
     check(
-      'a replica that freezes while it decides a run does not block the schedule',
+      "a replica that freezes while deciding whether to start a run doesn't block the schedule",
       async (scene) => {
         const frozen = freezeAt(await scene.start(), 'before the decision commits');
         await scene.passUntil(1);
@@ -98,7 +102,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     const count = async () => {
       for (const { statements } of [one, ten]) statements.length = 0;
       await eventually(() => one.statements.length >= 6, 'some polls', 40_000);
-      // The polls of the two replicas are not in step.
+      // Allow a factor of two, because the two replicas don't poll at the same moments.
       return {
         isAlike: ten.statements.length <= 2 * one.statements.length && ten.statements.length > 0,
       };
@@ -106,30 +110,33 @@ export function testDatabaseSchedules(name: StoreName): void {
     await scene.expect(count, { isAlike: true });
   });
 
-  check('a run is done as soon as its work has committed', async (scene) => {
+  check('a run counts as completed as soon as its callback commits', async (scene) => {
     const replica = await scene.connect();
     replica.holdfast.schedule(NAME, EACH_MINUTE, (tx) =>
       replica.notes.write(tx, 'committed', 'yes'),
     );
-    const frozen = freezeAt(replica, 'after the work has committed');
+    const frozen = freezeAt(replica, 'after the callback commits');
     await scene.reach(0, 1);
     await frozen;
     await scene.expectHistory('1 completed');
     expect(await scene.operator.notes.readAll()).toMatchObject({ committed: 'yes' });
   });
 
-  check('a closed guard uses up no run, although its client is open', async (scene) => {
-    const { holdfast, statements } = await scene.start();
-    await holdfast.close();
-    statements.length = 0;
-    await scene.passUntil(1.5);
-    await scene.start();
-    await scene.expectHistory('1 completed');
-    expect(statements).toEqual([]);
-  });
+  check(
+    "a closed Holdfast instance doesn't claim a run, even if its lock client is still open",
+    async (scene) => {
+      const { holdfast, statements } = await scene.start();
+      await holdfast.close();
+      statements.length = 0;
+      await scene.passUntil(1.5);
+      await scene.start();
+      await scene.expectHistory('1 completed');
+      expect(statements).toEqual([]);
+    },
+  );
 
   check(
-    'a schedule that nobody runs is late after a minute, unless it is paused',
+    "a schedule with no replica is reported as late after a minute, unless it's paused",
     async (scene) => {
       const { schedules } = scene.operator.holdfast;
       await (await scene.start()).close();
@@ -175,37 +182,40 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
   }
 
-  check('a run shows its failed items, and trigger repeats only those', async (scene) => {
-    const { schedules } = scene.operator.holdfast;
-    const { holdfast } = await scene.connect();
-    const billed: string[] = [];
-    const invoices = holdfast.defineJob(
-      'invoice',
-      (_, { id, attempt }) => {
-        if (id === 'ben' && attempt === 1) throw new Error('no address');
-        billed.push(id);
-      },
-      { retries: 0 },
-    );
-    holdfast.schedule(NAME, EACH_MINUTE, (tx) =>
-      invoices.enqueueMany(
-        ['ada', 'ben'].map((id) => ({ id })),
-        { tx },
-      ),
-    );
-    await scene.reach(0, 1);
-    await scene.expect(schedules.list, [{ last: { state: 'completed', items: { failed: 1 } } }]);
-    expect(await schedules.trigger(NAME)).toEqual({
-      id: FIRST_RUN,
-      isExtra: false,
-      retried: 1,
-      skipped: { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 },
-    });
-    await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
-  });
+  check(
+    'a run reports the failed jobs that it enqueued, and trigger only retries those',
+    async (scene) => {
+      const { schedules } = scene.operator.holdfast;
+      const { holdfast } = await scene.connect();
+      const billed: string[] = [];
+      const invoices = holdfast.defineJob(
+        'invoice',
+        (_, { id, attempt }) => {
+          if (id === 'ben' && attempt === 1) throw new Error('no address');
+          billed.push(id);
+        },
+        { retries: 0 },
+      );
+      holdfast.schedule(NAME, EACH_MINUTE, (tx) =>
+        invoices.enqueueMany(
+          ['ada', 'ben'].map((id) => ({ id })),
+          { tx },
+        ),
+      );
+      await scene.reach(0, 1);
+      await scene.expect(schedules.list, [{ last: { state: 'completed', items: { failed: 1 } } }]);
+      expect(await schedules.trigger(NAME)).toEqual({
+        id: FIRST_RUN,
+        isExtra: false,
+        retried: 1,
+        skipped: { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 },
+      });
+      await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
+    },
+  );
 
   check(
-    'after a success, trigger adds a run only with a confirmation, even during a pause',
+    'after a successful run, trigger needs extra: true to add another, which works even when paused',
     async (scene) => {
       const { schedules } = scene.operator.holdfast;
       await scene.start();
@@ -219,7 +229,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     },
   );
 
-  test("the runner's fake timers drive a run, and stop waits for it", async ({
+  test("Vitest's fake timers start a scheduled run, and stop waits for it", async ({
     onTestFinished,
   }) => {
     const notes = await openNotes();
@@ -237,9 +247,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     expect(await notes.readAll()).toMatchObject({ faked: FIRST_RUN });
   });
 
-  test("the runner's fake timers release a job that's delayed by a day", async ({
-    onTestFinished,
-  }) => {
+  test("Vitest's fake timers start a job that's delayed by a day", async ({ onTestFinished }) => {
     const notes = await openNotes();
     onTestFinished(async () => void (await notes.close()));
     vi.useFakeTimers({ now: BEGIN_MS });
@@ -292,7 +300,7 @@ function useHooks(): void {
         return value;
       };
       const result = await run.call(this, hook && isInternal ? decide : body, keys);
-      if (!isInternal && result.kind === 'committed') await hook?.('after the work has committed');
+      if (!isInternal && result.kind === 'committed') await hook?.('after the callback commits');
       return result;
     });
     return () => spy.mockRestore();

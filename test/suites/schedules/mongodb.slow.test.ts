@@ -1,3 +1,5 @@
+/** Runs the schedule suite on MongoDB. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';

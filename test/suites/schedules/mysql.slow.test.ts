@@ -1,3 +1,5 @@
+/** Runs the schedule suite on MySQL. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { testDatabaseSchedules } from './database.ts';

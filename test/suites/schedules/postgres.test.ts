@@ -1,3 +1,5 @@
+/** Runs the schedule suite on PostgreSQL. */
+
 import { describe } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { postgresCommands } from '#support/servers/postgres.ts';

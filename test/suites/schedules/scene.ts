@@ -15,14 +15,21 @@ import { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
 export const NAME = 'billing';
 export const EACH_MINUTE = '* * * * *';
 export const BEGIN_MS = Date.UTC(2030, 0, 1);
-/** A case waits for up to a dozen polls in real time. `Scene.expect` limits each wait, and so finds a schedule that is stuck. */
+/**
+ * The timeout is long because a case may wait for a dozen polls in real time. A stuck schedule
+ * still fails sooner, because `Scene.expect` limits each wait.
+ */
 export const CASE_LIMIT = { timeout: 280_000 };
 const STEP_MS = 500;
 
-export type Work = (run: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
+export type RunCallback = (run: {
+  scheduledAt: Date;
+  attempt: number;
+  signal: AbortSignal;
+}) => unknown;
 
 export interface Scheduler {
-  define(cron: string, work: Work, options: DatabaseScheduleOptions): void;
+  define(cron: string, callback: RunCallback, options: DatabaseScheduleOptions): void;
   readonly controls: Record<'pause' | 'resume', (name: string) => Promise<void>>;
   /**
    * `isDecided` means that every run due by `nowMs` can be opened or skipped without waiting for
@@ -31,7 +38,7 @@ export interface Scheduler {
   readStatus(
     nowMs: number,
   ): Promise<{ cron: string; isRunning: boolean; isDecided: boolean } | undefined>;
-  /** The newest runs first. */
+  /** Returns the runs, newest first. */
   readHistory(): Promise<{ atMs: number; state: string }[]>;
   close(): Promise<unknown>;
 }
@@ -39,13 +46,15 @@ export interface Scheduler {
 /** `clock` is the replica's real-time clock, which stops while the replica is frozen. */
 export type OpenScheduler<S> = (locks: LockClient, clock: PausableClock) => Promise<S>;
 
-/** After `freeze`, no timer of the replica fires. The others cannot tell that from a crash. */
+/**
+ * A simulated replica. `freeze` stops its timers, which looks like a crash to the other replicas.
+ */
 export type Replica<S> = S & { freeze(): void };
 
 export class Scene<S extends Scheduler = Scheduler> {
   /** The scheduled minute of every attempt that has started. */
   readonly begun: number[] = [];
-  /** A replica that defines nothing. */
+  /** A replica that doesn't define the schedule, and is only used to inspect and control it. */
   operator!: S;
   readonly #clock = new ManualClock();
   readonly #backend = openTestBackend({ clock: this.#clock });
@@ -91,23 +100,27 @@ export class Scene<S extends Scheduler = Scheduler> {
     return replica;
   }
 
-  /** Starts a replica with the schedule, and waits until its pattern applies. */
+  /** Starts a replica that defines the schedule, and waits until its cron pattern takes effect. */
   async start({
     cron = EACH_MINUTE,
-    work,
+    callback,
     ...options
-  }: DatabaseScheduleOptions & { cron?: string; work?: Work } = {}): Promise<Replica<S>> {
+  }: DatabaseScheduleOptions & { cron?: string; callback?: RunCallback } = {}): Promise<
+    Replica<S>
+  > {
     const replica = await this.connect();
-    const noteAndWork: Work = (run) => {
+    const noteAndRun: RunCallback = (run) => {
       this.begun.push(toMinute(run.scheduledAt.getTime()));
-      return work?.(run);
+      return callback?.(run);
     };
-    replica.define(cron, noteAndWork, options);
+    replica.define(cron, noteAndRun, options);
     await this.expectStatus({ cron });
     return replica;
   }
 
-  /** Moves the clock in steps, so that sessions are renewed. */
+  /**
+   * Advances the clock in small steps, so that the replicas can renew their sessions along the way.
+   */
   async pass(ms: number): Promise<void> {
     for (let passed = 0; passed < ms; passed += STEP_MS) {
       await nextTurn();
@@ -120,7 +133,7 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.pass(BEGIN_MS + minute * 60_000 - this.#clock.wall());
   }
 
-  /** Goes to each minute, and waits until the replicas have noticed it. */
+  /** Advances the clock to each minute in turn, and waits until the replicas have handled it. */
   async reach(...minutes: number[]): Promise<void> {
     for (const minute of minutes) {
       await this.passUntil(minute);
@@ -136,7 +149,10 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.expect(() => this.begun, minutes);
   }
 
-  /** Takes lines such as `2 completed`, the oldest first. A skipped period has the minute of its first run. */
+  /**
+   * Waits until the history matches `lines`, which look like `2 completed` and are listed oldest
+   * first. Consecutive skipped runs appear as one line with the first run's minute.
+   */
   expectHistory(...lines: string[]): Promise<void> {
     const read = async () =>
       (await this.operator.readHistory())
@@ -145,7 +161,10 @@ export class Scene<S extends Scheduler = Scheduler> {
     return this.expect(read, lines);
   }
 
-  /** Gives the replicas two seconds of the manual clock, and the database the real time that it needs. */
+  /**
+   * Advances the manual clock by two seconds, and then waits in real time until `read` returns the
+   * expected value.
+   */
   async expect(read: () => unknown, expected: object): Promise<void> {
     await this.pass(2_000);
     await vi.waitFor(async () => expect(await read()).toMatchObject(expected), {

@@ -1,3 +1,5 @@
+/** Runs the schedule suite on SQLite. */
+
 import { describe } from 'vitest';
 import { testDatabaseSchedules } from './database.ts';
 

@@ -12,7 +12,7 @@ import type { Route } from './routes.ts';
 export interface NetworkConditions {
   /** The maximum delay in one direction. */
   readonly delayMsMax: number;
-  /** The probability of a loss, applied separately to each request and each answer. */
+  /** The probability of losing a message, applied separately to each request and each response. */
   readonly lossRate: number;
   /** The probability that a request arrives only long after its sender has timed out. */
   readonly lateRate: number;
@@ -27,13 +27,13 @@ export const GOOD_CONDITIONS: NetworkConditions = {
   breakRate: 0,
 };
 
-/** How long a sender waits for an answer. */
+/** How long a sender waits for a response. */
 const TIMEOUT_MS = 1_500;
 const LATE_MS_MAX = 20_000;
 
 const FAULTS = [
   'lost requests',
-  'lost answers',
+  'lost responses',
   'late requests',
   'repeated requests',
   'broken streams',
@@ -42,11 +42,13 @@ const FAULTS = [
 ] as const;
 export type Fault = (typeof FAULTS)[number];
 
-/** Counts the faults that have really occurred, so that an experiment cannot pass without them. */
+/**
+ * Counts the faults that actually occurred, so that a test can't pass without any being injected.
+ */
 export class FaultCounts {
   readonly counts = Object.fromEntries(FAULTS.map((fault) => [fault, 0])) as Record<Fault, number>;
 
-  /** `except`: faults that the workload cannot have. */
+  /** Whether every kind of fault occurred, apart from those in `except`. */
   hasAll(...except: readonly Fault[]): boolean {
     return FAULTS.every((fault) => this.counts[fault] > 0 || except.includes(fault));
   }
@@ -81,7 +83,7 @@ export class Network implements Route {
     if (isLate || this.partitioned || this.#strikes('lost requests', lossRate))
       return await this.#timeOut();
     return await request().finally(() =>
-      this.#strikes('lost answers', lossRate) ? this.#timeOut() : this.#arrive(),
+      this.#strikes('lost responses', lossRate) ? this.#timeOut() : this.#arrive(),
     );
   }
 
@@ -109,6 +111,6 @@ export class Network implements Route {
 
   async #timeOut(): Promise<never> {
     await sleep(this.#options.process, TIMEOUT_MS);
-    throw lost('no answer');
+    throw lost('no response');
   }
 }

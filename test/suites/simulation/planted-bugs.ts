@@ -55,7 +55,10 @@ function ignoreFailedNotices(backend: Backend, isIgnored: (error: unknown) => bo
   });
 }
 
-/** The client takes the effect of its own first attempt for a conflict. */
+/**
+ * Plants a bug where a retried write reports a conflict with its own first attempt, so the client
+ * applies it again.
+ */
 export function repeatLostWrites(backend: Backend): Backend {
   const sent = new WeakSet<Batch>();
   return override(backend, {
@@ -94,7 +97,7 @@ function changeReads(kv: Kv, change: (read: RangeOperation) => RangeOperation): 
   );
 }
 
-/** The etcd adapter does not compare the number of a transaction. */
+/** Plants a bug where the etcd adapter doesn't check a transaction's sequence number. */
 export function ignoreSequence(kv: Kv): Kv {
   return changeTxn(kv, (request) =>
     kv.txn({
@@ -106,7 +109,7 @@ export function ignoreSequence(kv: Kv): Kv {
 
 export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
-    name: 'the deadline is counted from the receipt of the answer, not from the request',
+    name: 'the deadline is measured from the response instead of the request',
     seen: "Go's and Java's etcd clients",
     wrap: (backend, clock) =>
       override(backend, {
@@ -118,7 +121,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       }),
   },
   {
-    name: 'the deadline is twice the TTL away',
+    name: "the holder's deadline is twice as long as the TTL",
     seen: 'npm etcd3',
     wrap: (backend) =>
       override(backend, {
@@ -163,12 +166,12 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       }),
   },
   {
-    name: 'a late batch is carried out',
+    name: 'a delayed batch is still applied',
     seen: 'our own semaphore, once and barrier; a PostgreSQL client that sent a batch again',
     wrapStore: ignoreNumbers,
   },
   {
-    name: 'lock requests do not end with their session',
+    name: 'lock requests outlive their session',
     seen: 'locks stuck after a crash: consul 1290, live-mutex 17',
     wrap: (backend) =>
       override(backend, {
@@ -234,7 +237,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     wrap: (backend) => ignoreFailedNotices(backend, isTransient),
   },
   {
-    name: 'a new stream misses what has happened before it',
+    name: 'a new stream misses earlier events',
     seen: 'etcd 17529, 20655',
     wrap: (backend) =>
       override(backend, {
@@ -251,10 +254,10 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     backend: 'etcd',
     wrapKv: (kv) =>
       changeTxn(kv, async (request) => {
-        const answer = await kv.txn(request);
+        const response = await kv.txn(request);
         const isConfirmation =
           request.compare?.[0]?.target === 'create' && request.compare[0].value > 0;
-        return isConfirmation ? { ...answer, succeeded: true } : answer;
+        return isConfirmation ? { ...response, succeeded: true } : response;
       }),
   },
   {
@@ -278,7 +281,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       ),
   },
   {
-    name: 'on etcd, a late transaction is carried out',
+    name: 'on etcd, a delayed transaction is still applied',
     seen: 'our own semaphore, once and barrier',
     backend: 'etcd',
     wrapKv: ignoreSequence,

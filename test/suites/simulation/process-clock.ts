@@ -24,9 +24,9 @@ export class ProcessClock implements Clock {
   #heldBack: Callback[] = [];
 
   /**
-   * `rate`: milliseconds of this clock per millisecond of the world's. `stopsInPause`: the clock
-   * does not count pauses, like CLOCK_MONOTONIC while a machine is suspended. A holder with such a
-   * clock trusts its lease for too long.
+   * `rate` is how many milliseconds pass on this clock for each one on the world's clock. If
+   * `stopsInPause` is set, the clock doesn't count pauses, like CLOCK_MONOTONIC while a machine is
+   * suspended, so a holder trusts its lease for too long.
    */
   constructor(world: ManualClock, rate: number, stopsInPause = false) {
     this.#world = world;

@@ -16,7 +16,7 @@ import {
 
 export interface Route {
   send<T>(request: () => Promise<T>): Promise<T>;
-  /** Resolves when the next item of a stream arrives, or its end. Rejects if the stream breaks. */
+  /** Resolves when a stream's next item or its end arrives. Rejects if the stream breaks. */
   receive(): Promise<void>;
 }
 

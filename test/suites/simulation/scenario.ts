@@ -24,8 +24,8 @@ export interface ScenarioResult {
   readonly grants: number;
   readonly losses: number;
   /**
-   * Steps at which two processes were both between acquire and release. A lock without `ensureHeld`
-   * and without a deadline would have been violated there.
+   * How often two processes were both between acquire and release. Each of these overlaps would
+   * have been a violation if holders didn't check their deadlines.
    */
   readonly overlapsWithoutChecks: number;
   readonly kinds: Readonly<Record<string, number>>;
@@ -128,14 +128,14 @@ class Scenario {
   start(untilMs: number): void {
     for (const process of this.#world.processes) {
       for (const task of [0, 1]) {
-        void this.#work(process, process.random.fork(), untilMs, task);
+        void this.#runTask(process, process.random.fork(), untilMs, task);
       }
     }
     void this.#observe(this.#world.processes[0]!);
     if (this.#world.random.chance(0.5)) void this.#evict(untilMs);
   }
 
-  /** An operator who ends the session of a holder or a waiter, at random times. */
+  /** Acts as an operator who revokes a holder's or waiter's session at random times. */
   async #evict(untilMs: number): Promise<void> {
     const { backend, kv, clock, random } = this.#world;
     for (;;) {
@@ -150,7 +150,7 @@ class Scenario {
     }
   }
 
-  /** As with `etcdctl del`. */
+  /** Deletes a random waiter's key, as an operator could with `etcdctl del`. */
   async #deleteWaiter(kv: Kv): Promise<void> {
     const keys = await readKeys(kv, { ...prefixRange(utf8('lock/')), newestFirst: true });
     const [first, ...waiting] = keys.toReversed();
@@ -171,7 +171,7 @@ class Scenario {
     this.#observing.abort();
   }
 
-  /** Every waiting call must have completed at the end of the time without faults. */
+  /** Checks that every waiting call has completed by the end of the fault-free period. */
   checkEnd(): void {
     if (this.#running > 0) {
       this.#world.violate(`${this.#running} tasks still wait long after the faults ended`);
@@ -204,7 +204,8 @@ class Scenario {
     for (const tenure of this.#tenures) {
       const { lock, process, grant } = tenure;
       openTenures.set(lock, (openTenures.get(lock) ?? 0) + 1);
-      // A paused process does nothing. It is checked after it resumes.
+      // Skip paused processes, because they can't act on the lock. They're checked again after they
+      // resume.
       if (process.clock.paused || !grant.held || this.#isRecentlyRevoked(tenure.grant)) continue;
       const other = believers.get(lock);
       if (other) {
@@ -239,7 +240,7 @@ class Scenario {
     return true;
   }
 
-  async #work(
+  async #runTask(
     process: SimulatedProcess,
     random: Random,
     untilMs: number,

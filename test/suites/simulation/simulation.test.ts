@@ -1,11 +1,16 @@
+/** Runs the lock simulation briefly with fixed seeds. */
+
 import { expect, it } from 'vitest';
 import { runScenario } from './scenario.ts';
 
-/** The simulation only computes, so a busy machine multiplies its time. Its own clock tells whether a call is stuck. */
+/**
+ * The simulation is CPU-bound, so it can take many times longer on a busy machine. Stuck calls are
+ * detected in simulated time, not by this timeout.
+ */
 const TEST_MS_MAX = 280_000;
 
 it.each(['memory', 'etcd'] as const)(
-  'the primitives keep their promises under simulated faults on %s',
+  'the primitives keep their guarantees under simulated faults on %s',
   async (backend) => {
     let overlaps = 0;
     for (let seed = 1; seed <= 12; seed++) {
@@ -18,6 +23,6 @@ it.each(['memory', 'etcd'] as const)(
   TEST_MS_MAX,
 );
 
-it('a seed repeats its run', async () => {
+it('the same seed produces the same run', async () => {
   expect(await runScenario({ seed: 5, ttls: 8 })).toEqual(await runScenario({ seed: 5, ttls: 8 }));
 });

@@ -16,19 +16,22 @@ import { FaultCounts, GOOD_CONDITIONS, Network, type NetworkConditions } from '.
 import { ProcessClock } from './process-clock.ts';
 import { RoutedBackend, RoutedKv } from './routes.ts';
 
-/** What is simulated, and the bugs that are planted into it. */
+/** Chooses which backend to simulate and which bugs to plant. */
 export interface Setup {
-  /** With `etcd`, each process runs the adapter, and the network is beneath it. Default `memory`. */
+  /**
+   * With `etcd`, each process runs the etcd adapter, and the simulated network sits between the
+   * adapter and the store. Defaults to `memory`.
+   */
   readonly backend?: 'memory' | 'etcd' | undefined;
-  /** Receives the faults of the run. */
+  /** Collects counts of the faults that occur during the run. */
   readonly faults?: FaultCounts | undefined;
   /** Plants a bug into a client. */
   readonly wrap?: ((backend: Backend, clock: ProcessClock) => Backend) | undefined;
-  /** Plants a bug into the memory backend, beyond the network. */
+  /** Plants a bug in the memory backend, on the server's side of the network. */
   readonly wrapStore?: ((backend: Backend) => Backend) | undefined;
   /** Plants a bug into the etcd adapter. */
   readonly wrapKv?: ((kv: Kv) => Kv) | undefined;
-  /** See `ProcessClock`. */
+  /** Plants a bug where clocks don't count the time that a process is paused. */
   readonly clocksStopInPause?: boolean | undefined;
 }
 
@@ -52,7 +55,7 @@ export interface SimulatedProcess {
 export class SimulatedWorld {
   readonly clock: ManualClock;
   readonly random: Random;
-  /** Without faults. */
+  /** Direct access to the backend, without any faults. */
   readonly backend: Backend;
   /** The store beneath the etcd adapter. */
   readonly kv: Kv | undefined;
@@ -96,7 +99,8 @@ export class SimulatedWorld {
       clocksStopInPause = false,
     } = this.options;
     const random = this.random.fork();
-    // Slow clocks stay within the declared drift, or a holder would outlive its lease. Fast ones may exceed it a little.
+    // Slow clocks stay within the declared drift, or a holder would outlive its lease. Fast ones
+    // may exceed it a little.
     const rate = 1 - drift * 0.98 + random.next() * drift * 2;
     const clock = new ProcessClock(this.clock, rate, clocksStopInPause);
     const network = new Network(conditions, {
@@ -142,7 +146,7 @@ export class SimulatedWorld {
       this.steps++;
       let asked = false;
       for (const check of this.#checks) asked = check() || asked;
-      // The requests of a check must be answered before time advances.
+      // Let the requests that a check has sent complete before time advances.
       if (asked) await nextTurn();
     }
   }

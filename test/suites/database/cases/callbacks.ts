@@ -7,35 +7,50 @@ import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } f
 
 export const CALLBACK_CASES: Case[] = [
   ...cases([], {
-    async 'work gets a transaction and a signal, under a lock and under a grant'({
+    async 'the callback gets a transaction and a signal from both withLock and withFence'({
       holdfast,
       locks,
       a,
       sell,
       expectSales,
     }) {
-      const work = (tx: unknown, context: { signal: AbortSignal }) => {
+      const callback = (tx: unknown, context: { signal: AbortSignal }) => {
         assert.deepEqual([Object.keys(context), context.signal.aborted], [['signal'], false]);
         return sell(tx, 'ann');
       };
-      await holdfast.withLock(a, work);
-      await locks.withLock(a, (grant) => holdfast.withFence(grant, work));
+      await holdfast.withLock(a, callback);
+      await locks.withLock(a, (grant) => holdfast.withFence(grant, callback));
       await expectSales('ann', 'ann');
     },
-    async 'an error of the work reaches the caller, and frees the lock'({ holdfast, locks, a }) {
+    async 'an error in the callback reaches the caller and releases the lock'({
+      holdfast,
+      locks,
+      a,
+    }) {
       const fail = (): never => {
         throw FAILURE;
       };
       await assert.rejects(holdfast.withLock(a, fail), (error) => error === FAILURE);
       assert.ok(await isFree(locks, a));
     },
-    async 'a call that does not wait takes a free lock'({ holdfast, a, selling, expectSales }) {
+    async 'withLock acquires an uncontended lock even with waitTimeout: 0'({
+      holdfast,
+      a,
+      selling,
+      expectSales,
+    }) {
       await againIfLate(TRY_TIMEOUT_MS, () =>
         holdfast.withLock(a, selling('tried'), { waitTimeout: 0 }),
       );
       await expectSales('tried');
     },
-    async 'wait and signal end the wait for a lock'({ holdfast, other, a, selling, expectSales }) {
+    async 'withLock stops waiting when its waitTimeout expires or its signal aborts'({
+      holdfast,
+      other,
+      a,
+      selling,
+      expectSales,
+    }) {
       await using _ = await other.locks.acquire(a);
       await fails(holdfast.withLock(a, selling('late'), { waitTimeout: 0 }), 'not-acquired');
       const controller = new AbortController();
@@ -45,7 +60,7 @@ export const CALLBACK_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'simultaneous buyers get one seat once'({
+    async "concurrent buyers can't sell the same seat twice"({
       holdfast,
       client,
       a,
@@ -60,19 +75,19 @@ export const CALLBACK_CASES: Case[] = [
       await Promise.all([holdfast, second, holdfast, second].map((one) => one.withLock(a, buy)));
       await expectSales('ann');
     },
-    async 'failed work is rolled back, and its leftover tasks write nothing'({
+    async "a failed callback is rolled back, and tasks that it left running can't write"({
       holdfast,
       a,
       sell,
       expectSales,
     }) {
       let late!: () => Promise<unknown>;
-      const work = async (tx: unknown) => {
+      const callback = async (tx: unknown) => {
         await sell(tx, 'half');
         late = await stayInside((stay) => stay().then(() => sell(tx, 'late')));
         throw FAILURE;
       };
-      await assert.rejects(holdfast.withLock(a, work), FAILURE);
+      await assert.rejects(holdfast.withLock(a, callback), FAILURE);
       await holdfast.withLock(a, () => assert.rejects(late()));
       await expectSales();
     },
@@ -85,15 +100,15 @@ export const CALLBACK_CASES: Case[] = [
       expectSales,
     }) {
       const holdfast = await open({ locks, idleTimeout: '3s' });
-      const goOn = await stayInside((stay) =>
+      const resume = await stayInside((stay) =>
         holdfast.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { waitTimeout: '3s' }),
       );
       const next = other.holdfast.withLock(a, other.selling('next'));
       await pause(3_500);
-      await Promise.all([goOn(), next]);
+      await Promise.all([resume(), next]);
       await expectSales('slow', 'next');
     },
-    async 'aborted work writes nothing more, and keeps its locks until it settles'({
+    async "an aborted callback can't write anymore, but keeps its locks until it settles"({
       canJoin,
       holdfast,
       locks,
@@ -105,19 +120,19 @@ export const CALLBACK_CASES: Case[] = [
     }) {
       const controller = new AbortController();
       let seen: unknown[] = [];
-      const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
+      const callback = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
         await (canJoin ? holdfast.withLock(b, selling('half'), { tx }) : sell(tx, 'half'));
         controller.abort();
         const [late] = await Promise.allSettled([pause(200).then(() => sell(tx, 'late'))]);
         seen = [signal.aborted, late.status, await isFree(locks, a), await isFree(locks, b)];
       };
       const names = canJoin ? a : [a, b];
-      await fails(holdfast.withLock(names, work, { signal: controller.signal }), 'cancelled');
+      await fails(holdfast.withLock(names, callback, { signal: controller.signal }), 'cancelled');
       assert.deepEqual(seen, [true, 'rejected', false, false]);
       await holdfast.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
     },
-    async 'holdTimeout frees the locks and the connection of hung work'({
+    async 'holdTimeout releases the locks and the connection of a hung callback'({
       canJoin,
       sell,
       holdfast,
@@ -161,7 +176,7 @@ export const CALLBACK_CASES: Case[] = [
       await fails(holdfast.tryWithLock(a, takeOther), 'not-acquired');
       await grant.release();
     },
-    async 'holdTimeout ends a running statement'({
+    async "holdTimeout cancels a statement that's still running"({
       holdfast,
       client,
       a,
@@ -169,15 +184,15 @@ export const CALLBACK_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      const work = async (tx: unknown) => {
+      const callback = async (tx: unknown) => {
         await sell(tx, 'hung');
         await client.sleep(tx, a);
       };
-      await fails(holdfast.withLock(a, work, { holdTimeout: '500ms' }), 'deadline-exceeded');
+      await fails(holdfast.withLock(a, callback, { holdTimeout: '500ms' }), 'deadline-exceeded');
       await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
     },
-    async 'work whose lock was broken writes nothing, and does not hold up the next holder'({
+    async "a callback whose lock was force-released can't write or block the next holder"({
       holdfast,
       locks,
       other,
@@ -185,7 +200,7 @@ export const CALLBACK_CASES: Case[] = [
       sell,
       expectSales,
     }) {
-      const goOn = await stayInside((stay) =>
+      const resume = await stayInside((stay) =>
         holdfast.withLock(a, async (tx) => {
           await sell(tx, 'half');
           await stay();
@@ -194,10 +209,10 @@ export const CALLBACK_CASES: Case[] = [
       );
       await locks.forceRelease(a, { reason: 'a test' });
       await other.holdfast.withLock(a, other.selling('next'), SOON);
-      await assert.rejects(goOn(), { outcome: 'rejected' });
+      await assert.rejects(resume(), { outcome: 'rejected' });
       await expectSales('next');
     },
-    async 'a call whose transaction the server has ended settles after its work'({
+    async 'withLock waits for its callback to settle even if the server kills the transaction'({
       holdfast,
       client,
       a,
@@ -206,31 +221,32 @@ export const CALLBACK_CASES: Case[] = [
       expectSales,
     }) {
       let hasEnded = false;
-      const work = async (tx: unknown) => {
+      const callback = async (tx: unknown) => {
         await sell(tx, 'half');
         await client.cut(tx, a);
         await pause(200);
         hasEnded = true;
       };
-      // Some clients only notice the lost connection when they commit, so the outcome depends on the client.
-      await assert.rejects(holdfast.withLock(a, work), { code: 'unavailable' });
+      // Some clients only notice the lost connection when they commit, so the outcome depends on
+      // the client.
+      await assert.rejects(holdfast.withLock(a, callback), { code: 'unavailable' });
       assert.ok(hasEnded);
       await holdfast.withLock(a, selling('next'), SOON);
       await expectSales('next');
     },
-    async 'onWait is told of a wait behind this process, and wait ends it'({
+    async 'onWait and waitTimeout also apply when the lock is held by the same process'({
       holdfast,
       a,
       selling,
     }) {
-      const goOn = await stayInside((stay) => holdfast.withLock(a, stay));
+      const resume = await stayInside((stay) => holdfast.withLock(a, stay));
       await fails(holdfast.withLock(a, selling('late'), { waitTimeout: 0 }), 'not-acquired');
       let ahead = 0;
       const next = holdfast.withLock(a, selling('next'), {
         onWait: (report) => ({ ahead } = report),
       });
       await eventually(() => ahead === 1, 'the report');
-      await Promise.all([goOn(), next]);
+      await Promise.all([resume(), next]);
     },
   }),
 ];

@@ -7,7 +7,7 @@ import { type Case, cases, fails, nothing, SOON, stayInside } from '../scene.ts'
 
 export const GRANT_CASES: Case[] = [
   ...cases([], {
-    async 'a single-use token commits once'({ holdfast, locks, a, selling, expectSales }) {
+    async 'a single-use token can only commit once'({ holdfast, locks, a, selling, expectSales }) {
       await using grant = await locks.acquire(a);
       await holdfast.withFence(grant, selling('first'), { rule: 'single-use' });
       await fails(
@@ -18,7 +18,7 @@ export const GRANT_CASES: Case[] = [
     },
   }),
   ...cases(['fencing your own transaction'], {
-    async 'a transaction of the application is fenced'({
+    async "fence rejects a stale token in the application's own transaction"({
       holdfast,
       locks,
       client,
@@ -38,7 +38,7 @@ export const GRANT_CASES: Case[] = [
     },
   }),
   ...cases(['readers'], {
-    async 'a reader cannot write, and keeps older writers out'({
+    async "a read grant can't write, and fences off older writers"({
       open,
       locks,
       a,
@@ -57,7 +57,7 @@ export const GRANT_CASES: Case[] = [
     },
   }),
   ...cases(['evicting an older holder'], {
-    async 'a successor ends the transaction of an older holder'({
+    async "a new holder aborts an older holder's open transaction"({
       holdfast,
       open,
       locks,
@@ -66,22 +66,22 @@ export const GRANT_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      // Only the successor, and no idle limit, can end this transaction in time.
+      // The idle timeout is long so that only the new holder can abort this transaction in time.
       const patient = await open({ locks, idleTimeout: '5m' });
       const grant = await locks.acquire(a);
-      const goOn = await stayInside((stay) =>
+      const resume = await stayInside((stay) =>
         patient.withFence(String(grant), (tx) => Promise.resolve(sell(tx, 'old')).then(stay), {
           lock: a,
         }),
       );
       await grant.release();
       await holdfast.withLock(a, selling('new'), SOON);
-      await assert.rejects(goOn());
+      await assert.rejects(resume());
       await expectSales('new');
     },
   }),
   ...cases(['async callbacks'], {
-    async 'neither an older grant nor its own ends the transaction of the holder'({
+    async "a holder's transaction can't be aborted by a call with an older token or the same token"({
       holdfast,
       locks,
       other,
@@ -91,7 +91,7 @@ export const GRANT_CASES: Case[] = [
     }) {
       const older = await locks.withLock(a, String);
       await using grant = await locks.acquire(a);
-      const goOn = await stayInside((stay) =>
+      const resume = await stayInside((stay) =>
         holdfast.withFence(grant, (tx) => stay().then(() => sell(tx, 'holder'))),
       );
       const intrude = (text: string) =>
@@ -101,7 +101,7 @@ export const GRANT_CASES: Case[] = [
           assert.rejects(intrude(text), { outcome: 'rejected' }),
         ),
       );
-      await goOn();
+      await resume();
       await expectSales('holder');
     },
   }),

@@ -16,7 +16,7 @@ import {
 
 export const HANDLE_CASES: Case[] = [
   ...cases([], {
-    async 'a guard opens its client with the options, serves the console, and closes both'({
+    async 'createHoldfast passes its options to the lock client that it opens, and close closes that too'({
       open,
       locksUrl,
       locks,
@@ -42,7 +42,11 @@ export const HANDLE_CASES: Case[] = [
       assert.equal(grant.held, false);
       await fails(holdfast.withLock('one', selling('late')), 'closed');
     },
-    async "the application's storage holds tx, except in `outside`"({ open, locks, a }) {
+    async "the context option's AsyncLocalStorage holds tx, except inside outside()"({
+      open,
+      locks,
+      a,
+    }) {
       const context = new AsyncLocalStorage();
       const holdfast = await open({ locks, context });
       await holdfast.withLock(a, (tx) => {
@@ -51,11 +55,11 @@ export const HANDLE_CASES: Case[] = [
       });
       context.disable();
     },
-    async 'options that would have no effect are refused'({ open, locks }) {
+    async 'createHoldfast rejects options that would have no effect'({ open, locks }) {
       for (const options of [{ ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
         await fails(open({ locks, ...options }), 'invalid-argument');
     },
-    async 'each call refuses a mistyped option, and work that is no function'({
+    async "each method rejects a misspelled option or a callback that isn't a function"({
       holdfast,
       locks,
       a,
@@ -74,13 +78,18 @@ export const HANDLE_CASES: Case[] = [
       ])
         await fails(call(), 'invalid-argument');
     },
-    async 'a guard fails to open if its lock backend has changed'({ holdfast, open, a, selling }) {
+    async 'createHoldfast throws backend-mismatch if the database was used with another lock backend'({
+      holdfast,
+      open,
+      a,
+      selling,
+    }) {
       await holdfast.withLock(a, selling('ann'));
       await using backend = openMemoryBackend();
       await using locks = await connect(backend);
       await fails(open({ locks }), 'backend-mismatch');
     },
-    async 'work that never uses its transaction is named in the log, once'({
+    async "only the first callback that doesn't use its tx is logged, along with its lock name"({
       open,
       locksUrl,
       a,
@@ -97,7 +106,7 @@ export const HANDLE_CASES: Case[] = [
       for (const name of [b, c]) await holdfast.withLock(name, nothing);
       assert.deepEqual(warnings, [b]);
     },
-    async 'close ends waits, and leaves a client that was passed in open'({
+    async 'close aborts waiting calls, but leaves a lock client that was passed in open'({
       open,
       locks,
       other,
@@ -117,7 +126,7 @@ export const HANDLE_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'a drain waits for running work, and for its nested calls'({
+    async 'a drain waits for running callbacks and their nested calls'({
       open,
       locks,
       locksUrl,
@@ -128,14 +137,14 @@ export const HANDLE_CASES: Case[] = [
     }) {
       for (const options of [{ locks }, { locks: locksUrl, log: nothing }]) {
         const holdfast = await open(options);
-        const goOn = await stayInside((stay) =>
+        const resume = await stayInside((stay) =>
           holdfast.withLock(a, () => stay().then(() => holdfast.withLock(b, selling('ann')))),
         );
-        await Promise.all([holdfast.close({ drain: '5m' }), goOn()]);
+        await Promise.all([holdfast.close({ drain: '5m' }), resume()]);
       }
       await expectSales('ann', 'ann');
     },
-    async 'close rolls back running work at once'({
+    async 'close without a drain immediately rolls back a running callback'({
       holdfast,
       open,
       locks,
@@ -146,12 +155,12 @@ export const HANDLE_CASES: Case[] = [
     }) {
       const closing = await open({ locks });
       await using grant = await locks.acquire(a);
-      const goOn = await stayInside((stay) =>
+      const resume = await stayInside((stay) =>
         closing.withFence(grant, (tx) => Promise.resolve(sell(tx, 'half')).then(stay)),
       );
       await closing.close();
       await holdfast.withFence(grant, selling('next'), SOON);
-      await fails(goOn(), 'closed');
+      await fails(resume(), 'closed');
       await expectSales('next');
     },
   }),

@@ -5,15 +5,18 @@
 import assert from 'node:assert/strict';
 import { type Case, cases, FAILURE, SOON, YEARLY } from '../scene.ts';
 
-/** Work that returns nothing, because the results of some clients are no JSON. */
-const quietly = (work: (tx: unknown) => unknown) => (tx: unknown) => {
-  const result = work(tx);
+/**
+ * Wraps a callback to discard its result, because some clients return values that can't be stored
+ * as JSON.
+ */
+const quietly = (callback: (tx: unknown) => unknown) => (tx: unknown) => {
+  const result = callback(tx);
   return Object(result).then ? Promise.resolve(result).then(() => {}) : undefined;
 };
 
 export const JOB_CASES: Case[] = [
   ...cases(['jobs'], {
-    async 'a run starts a job, which commits, calls and stores'({
+    async 'a scheduled run enqueues a job that saves a checkpoint, runs an effect, and completes'({
       open,
       locks,
       a,
@@ -42,7 +45,7 @@ export const JOB_CASES: Case[] = [
       assert.equal((await jobs.get('one'))!.parent!.name, b);
       await expectSales('page', 'paid');
     },
-    async "a job is started with the application's transaction, or not at all"({
+    async "an enqueued job commits or rolls back with the application's transaction"({
       holdfast,
       client,
       a,
@@ -62,7 +65,10 @@ export const JOB_CASES: Case[] = [
     },
   }),
   ...cases(['jobs', 'async callbacks'], {
-    async 'an effect within work is remembered after its rollback'({ holdfast, a }) {
+    async 'an effect inside withLock is retained even if the transaction rolls back'({
+      holdfast,
+      a,
+    }) {
       const call = holdfast.withLock(a, () =>
         holdfast.effect(a, () => 1).then(() => Promise.reject(FAILURE)),
       );
@@ -79,13 +85,13 @@ export const JOB_CASES: Case[] = [
       expectSales,
     }) {
       let runs = 0;
-      const work = async (tx: unknown) => {
+      const callback = async (tx: unknown) => {
         await sell(tx, `run ${++runs}`);
         if (runs === 1) await client.cut(tx, a);
       };
       const jobs = (await open({ locks })).defineJob(
         a,
-        (_, job) => job.saveCheckpoint(1, work).then(() => job.attempt),
+        (_, job) => job.saveCheckpoint(1, callback).then(() => job.attempt),
         { retries: 0, initialCheckpoint: 0 },
       );
       assert.equal(await jobs.enqueueAndWait(undefined, { id: 'one' }), tracksChanges ? 2 : 1);

@@ -17,7 +17,13 @@ const listNames = (prefix: string, length: number) =>
 
 export const NAME_CASES: Case[] = [
   ...cases([], {
-    async 'a call takes from 0 to 1,000 names'({ holdfast, locks, a, selling, expectSales }) {
+    async 'withLock accepts from 0 to 1,000 lock names'({
+      holdfast,
+      locks,
+      a,
+      selling,
+      expectSales,
+    }) {
       const last = `${a}/999`;
       const older = await locks.withLock(last, String);
       await holdfast.withLock([], selling('none'));
@@ -26,19 +32,25 @@ export const NAME_CASES: Case[] = [
       await fails(holdfast.withFence(older, selling('stale'), { lock: last }), 'stale-token');
       await expectSales('none', 'all');
     },
-    async 'the refusal of several names tells which one is stale'({ holdfast, open, locks, a, b }) {
-      const refusals: RejectEvent[] = [];
-      const guard = await open({ locks, onReject: (refusal) => void refusals.push(refusal) });
+    async 'when a token for several locks is rejected, onReject names the stale lock'({
+      holdfast,
+      open,
+      locks,
+      a,
+      b,
+    }) {
+      const rejections: RejectEvent[] = [];
+      const guard = await open({ locks, onReject: (rejection) => void rejections.push(rejection) });
       const older = await locks.withLock([a, b], String);
       await holdfast.withLock(b, nothing);
       await fails(guard.withFence(older, nothing, { lock: a }), 'stale-token');
-      assert.equal(refusals.length, 1);
-      const { resource, mark } = refusals[0]!;
-      // Only `b` has a newer high-water mark. A backend in the same database can tell that `a` was
-      // released without one.
+      assert.equal(rejections.length, 1);
+      const { resource, mark } = rejections[0]!;
+      // Only `b` has a newer high-water mark. However, if the locks are in the same database, the
+      // guard can see that `a` was released, and then it reports `a` with no mark.
       assert.equal(resource, mark === undefined ? a : b);
     },
-    async 'a call that waits for one name holds no later one'({
+    async "a call that's waiting for one of its locks doesn't hold any that sort after it"({
       holdfast,
       other,
       a,
@@ -69,7 +81,7 @@ export const NAME_CASES: Case[] = [
       );
       assert.ok((await isFree(locks, `${a}/0`)) && (await isFree(locks, `${a}/9`)));
     },
-    async 'a name that is lost during the wait for a later one is taken again'({
+    async "a lock that's lost while waiting for a later one is acquired again"({
       holdfast,
       other,
       a,
@@ -85,7 +97,7 @@ export const NAME_CASES: Case[] = [
       await both;
       await expectSales('first', 'both');
     },
-    async 'calls with a ttl keep their order across processes'(scene) {
+    async 'calls with a ttl get the lock in FIFO order across processes'(scene) {
       const { other, a, expectSales } = scene;
       const grant = await other.locks.acquire(a);
       const calls = [];
@@ -98,7 +110,7 @@ export const NAME_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'a list of names does not deadlock with calls that nest in sorted order'({
+    async "locking a list of names doesn't deadlock with calls that nest them in sorted order"({
       canJoin,
       holdfast,
       other,
@@ -108,7 +120,7 @@ export const NAME_CASES: Case[] = [
       expectSales,
     }) {
       for (const joins of [canJoin, false]) {
-        const goOn = await stayInside((stay) =>
+        const resume = await stayInside((stay) =>
           holdfast.withLock(a, async (tx) => {
             await stay();
             await holdfast.withLock(b, selling('nested'), joins ? { tx } : SOON);
@@ -116,11 +128,11 @@ export const NAME_CASES: Case[] = [
         );
         const both = other.holdfast.withLock([a, b], other.selling('list'));
         await waitForQueue(other.locks, a, 1);
-        await Promise.all([goOn(), both]);
+        await Promise.all([resume(), both]);
       }
       await expectSales('nested', 'list', 'nested', 'list');
     },
-    async 'the loss of the last of many leases stops the work'({
+    async 'losing the last of many leases aborts the callback'({
       holdfast,
       locks,
       a,
@@ -128,12 +140,15 @@ export const NAME_CASES: Case[] = [
       sell,
       expectSales,
     }) {
-      const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
+      const callback = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
         await sell(tx, 'half');
         const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve));
         await Promise.all([locks.forceRelease(b, { reason: 'a test' }), aborted]);
       };
-      await fails(holdfast.withLock([...listNames(a, 40), b], work, { ttl: '10s' }), 'lock-lost');
+      await fails(
+        holdfast.withLock([...listNames(a, 40), b], callback, { ttl: '10s' }),
+        'lock-lost',
+      );
       await expectSales();
     },
   }),

@@ -7,16 +7,23 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type Case, cases, FAILURE, fails, POOL_SIZE, stayInside } from '../scene.ts';
 
 export const NESTING_CASES: Case[] = cases(['async callbacks'], {
-  async 'a nested call commits by itself'({ holdfast, a, b, sell, selling, expectSales }) {
-    const work = async (tx: unknown) => {
+  async 'a nested call commits even if the outer call rolls back'({
+    holdfast,
+    a,
+    b,
+    sell,
+    selling,
+    expectSales,
+  }) {
+    const callback = async (tx: unknown) => {
       await holdfast.withLock(b, selling('inner'));
       await sell(tx, 'outer');
       throw FAILURE;
     };
-    await assert.rejects(holdfast.withLock(a, work), FAILURE);
+    await assert.rejects(holdfast.withLock(a, callback), FAILURE);
     await expectSales('inner');
   },
-  async 'a nested call for a name that its caller holds fails'({
+  async 'a nested call throws deadlock if its caller already holds the lock'({
     holdfast,
     a,
     b,
@@ -36,7 +43,7 @@ export const NESTING_CASES: Case[] = cases(['async callbacks'], {
     );
     await expectSales();
   },
-  async 'a task that the work has only started waits for its lock'({
+  async "a task that the callback starts but doesn't await waits for the lock"({
     holdfast,
     a,
     sell,
@@ -70,11 +77,13 @@ export const NESTING_CASES: Case[] = cases(['async callbacks'], {
         }),
       );
     const transfers = [await begin(a, b), await begin(b, a)];
-    const outcomes = await Promise.all(transfers.map((goOn) => goOn().catch(({ code }) => code)));
+    const outcomes = await Promise.all(
+      transfers.map((resume) => resume().catch(({ code }) => code)),
+    );
     assert.deepEqual(outcomes.sort(), ['deadlock', 'done']);
     await expectSales('debit', 'credit');
   },
-  async 'more nesting callers than connections all finish'({
+  async 'nested calls all finish even if there are more callers than connections'({
     holdfast,
     a,
     b,
@@ -90,7 +99,10 @@ export const NESTING_CASES: Case[] = cases(['async callbacks'], {
       );
     await expectSales(...callers.flatMap(() => ['ann', 'ann']));
   },
-  async 'a call that nests deeper than the pool is large fails with the remedy'({ holdfast, a }) {
+  async 'nesting deeper than the pool size throws deadlock and suggests passing tx'({
+    holdfast,
+    a,
+  }) {
     const nest = (depth: number): Promise<unknown> =>
       holdfast.withLock(`${a}/${depth}`, () => depth > 1 && nest(depth - 1));
     await nest(POOL_SIZE);

@@ -1,4 +1,7 @@
-/** Pools whose connections are held by other code. Each client has to tell the guard when it gets a connection. */
+/**
+ * Tests pools whose connections are held by other code. These cases rely on each client telling the
+ * guard when it gets a connection.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Case, cases, nothing, POOL_SIZE, stayInside, waitForQueue } from '../scene.ts';
@@ -6,7 +9,7 @@ import { type Case, cases, nothing, POOL_SIZE, stayInside, waitForQueue } from '
 export const POOL_CASES: Case[] = cases(
   ['async callbacks', 'transactions that keep a connection'],
   {
-    async 'a call gives up its lease while the application exhausts the pool'({
+    async 'a call gives up its lease if the application has exhausted the pool'({
       holdfast,
       client,
       other,

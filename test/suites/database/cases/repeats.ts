@@ -3,12 +3,15 @@ import assert from 'node:assert/strict';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { type Case, cases, fails, type Scene, stayInside } from '../scene.ts';
 
-type Call = (name: string, work: (tx: unknown) => Promise<void>) => Promise<unknown>;
+type RunTransaction = (name: string, callback: (tx: unknown) => Promise<void>) => Promise<unknown>;
 
-/** Lets two calls change two counters in opposite orders. Each must have sold once if it has succeeded, and else not at all. */
+/**
+ * Makes two calls collide by updating two counters in opposite orders. Checks that a call's sale is
+ * stored once if the call succeeded, and not at all if it failed.
+ */
 async function collide(
   { client, server, a, b, sell }: Scene,
-  call: Call,
+  call: RunTransaction,
 ): Promise<{ codes: string[]; runs: number }> {
   let runs = 0;
   await server.addCounters([a, b]);
@@ -24,8 +27,8 @@ async function collide(
     );
   const calls = [await begin(a, b), await begin(b, a)];
   const codes = await Promise.all(
-    calls.map((goOn) =>
-      goOn().then(
+    calls.map((resume) =>
+      resume().then(
         () => 'done',
         (error) => error.code,
       ),
@@ -44,29 +47,29 @@ export const REPEAT_CASES: Case[] = [
       const { codes, runs } = await collide(scene, scene.holdfast.withLock);
       assert.deepEqual([codes[0], runs], ['conflict', 2]);
     },
-    async 'withLock repeats a conflict if its caller allows it'(scene) {
-      const { codes, runs } = await collide(scene, (name, work) =>
-        scene.holdfast.withLock(name, work, { retryTransaction: true }),
+    async 'withLock retries after a conflict if retryTransaction is set'(scene) {
+      const { codes, runs } = await collide(scene, (name, callback) =>
+        scene.holdfast.withLock(name, callback, { retryTransaction: true }),
       );
       assert.deepEqual([codes, runs > 2], [['done', 'done'], true]);
     },
-    async 'a conflict uses up no retry of a job'(scene) {
+    async "a transaction conflict doesn't use up a job's retries"(scene) {
       const holdfast = await scene.open({ locks: scene.locks });
-      const { codes } = await collide(scene, (name, work) =>
+      const { codes } = await collide(scene, (name, callback) =>
         holdfast
-          .defineJob(name, (_, job) => job.complete(work), { retries: 0 })
+          .defineJob(name, (_, job) => job.complete(callback), { retries: 0 })
           .enqueueAndWait(undefined, { id: 'one' }),
       );
       assert.deepEqual(codes, ['done', 'done']);
     },
-    async 'withIdempotencyKey repeats a conflict, unless the client tracks changes'(scene) {
+    async 'withIdempotencyKey retries after a conflict, unless the client tracks changes'(scene) {
       const { codes, runs } = await collide(scene, scene.holdfast.withIdempotencyKey);
       if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
   ...cases(['jobs', 'async callbacks'], {
-    async 'withIdempotencyKey repeats a lost transaction, unless the client tracks changes'({
+    async 'withIdempotencyKey retries a lost transaction, unless the client tracks changes'({
       holdfast,
       client,
       tracksChanges,
@@ -88,11 +91,11 @@ export const REPEAT_CASES: Case[] = [
   ...cases([], {
     async "a conflict thrown by the callback itself isn't retried"({ holdfast, a }) {
       let runs = 0;
-      const work = (): never => {
+      const callback = (): never => {
         runs++;
         throw new HoldfastError('conflict', 'of another service');
       };
-      await fails(holdfast.withLock(a, work, { retryTransaction: true }), 'conflict');
+      await fails(holdfast.withLock(a, callback, { retryTransaction: true }), 'conflict');
       assert.equal(runs, 1);
     },
   }),

@@ -1,4 +1,7 @@
-/** Checks when a handler's signal aborts, what its reason says, and what has to wait for the handler to return. */
+/**
+ * Checks when a handler's signal aborts, what its reason says, and what has to wait for the handler
+ * to return.
+ */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
@@ -8,12 +11,14 @@ import { fails, type Guard, nothing } from '../../database/scene.ts';
 import { isBlocked, KEY, keyed, readRow } from '../keys.ts';
 import { type Case, cases, hang, JOB, jobsFor, Stop, until } from '../scene.ts';
 
-/** With this TTL, neither a lease renewal nor an expiry comes to the rescue during a test. */
+/** This TTL is so long that no lease is renewed or expires during a test. */
 const SLOW_RENEWALS = { ttl: '10m' } as const;
 const YEARLY = '0 0 1 1 *';
 
 export const ABORT_CASES: Case[] = cases([], {
-  async "a signal's reason tells a cancel, a restart, a timeout, and a shutdown apart"(scene) {
+  async 'the abort reason shows whether a job was cancelled, restarted, timed out, or shut down'(
+    scene,
+  ) {
     const { holdfast } = await scene.open();
     const reasons: Record<string, string> = {};
     let started = 0;
@@ -38,7 +43,9 @@ export const ABORT_CASES: Case[] = cases([], {
       shutdown: 'closed',
     });
   },
-  async "a handler that has returned isn't told that the process is shutting down"({ holdfast }) {
+  async "a handler's signal aborts with attempt-ended rather than closed once the handler has returned"({
+    holdfast,
+  }) {
     let signal: AbortSignal | undefined;
     await holdfast
       .defineJob(JOB, (_, job) => {
@@ -64,7 +71,7 @@ export const ABORT_CASES: Case[] = cases([], {
     await holdfast.jobs.restart(JOB, 'restarted');
     assert.deepEqual([readReason('restarted'), readReason('other')], ['attempt-ended', undefined]);
   },
-  async 'after a cancel, the next job with the key waits until the old handler has returned'(
+  async 'after a cancel, the next job with the same ordering key waits for the old handler to return'(
     scene,
   ) {
     const worker = await scene.open(SLOW_RENEWALS);
@@ -84,7 +91,9 @@ export const ABORT_CASES: Case[] = cases([], {
       await scene.untilJob(`after ${id}`, 'completed');
     }
   },
-  async "after a cancel, the next job with the key waits for the old job's external call"(scene) {
+  async "after a cancel, the next job with the same ordering key waits for the old job's external call"(
+    scene,
+  ) {
     const worker = await scene.open(SLOW_RENEWALS);
     const [call, returned] = [new Stop(), new Stop()];
     const jobs = worker.holdfast.defineJob(JOB, async (_, job) => {
@@ -102,13 +111,13 @@ export const ABORT_CASES: Case[] = cases([], {
     call.release();
     await scene.untilJob('b', 'completed');
   },
-  async "aborting enqueueAndWait while it stores a job with atMostOnce doesn't fail the job"(
+  async "an atMostOnce job still runs if enqueueAndWait is aborted while it's storing the job"(
     scene,
   ) {
     const { holdfast, own } = scene;
     const abort = new AbortController();
     const jobs = holdfast.defineJob(JOB, () => 'ran', { atMostOnce: true });
-    // The caller gives up after the database has stored the job, and before it has said so.
+    // Abort after the database has stored the job, but before the caller gets the response.
     void own.once(/"kind":"insert","table":"jobs"/, async (send) => {
       await send();
       abort.abort();
@@ -118,9 +127,7 @@ export const ABORT_CASES: Case[] = cases([], {
     await fails(waiting, 'cancelled', 'unknown');
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'ran');
   },
-  async 'a cancelled handler that never returns only blocks its key until the lease runs out'(
-    scene,
-  ) {
+  async 'a cancelled handler that never returns only blocks its ordering key for one TTL'(scene) {
     const { holdfast, own } = scene;
     const stop = new Stop();
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
@@ -141,7 +148,7 @@ export const ABORT_CASES: Case[] = cases([], {
     const stop = new Stop();
     const schedule = holdfast.defineJob(JOB, stop.wait, options);
     await stop.reached;
-    // The first run may even have started in the millisecond in which they were queued.
+    // In the worst case, the first run starts in the same millisecond that both were queued.
     await changeRow(first!.id, { started_at: second!.updated_at });
     // Every replica looks for runs to cancel when it starts, and again when it stops.
     await (await scene.open()).holdfast.defineJob(JOB, nothing, options).stop();
@@ -149,7 +156,9 @@ export const ABORT_CASES: Case[] = cases([], {
     stop.release();
     await schedule.stop();
   },
-  async 'stop aborts a waiting handler and hands its job over, right away or after drain'(scene) {
+  async 'stop aborts a running handler and hands off its job, either immediately or after the drain'(
+    scene,
+  ) {
     for (const [id, options] of Object.entries({ a: undefined, b: { drain: '100ms' } as const })) {
       const stop = new Stop();
       let signal: AbortSignal | undefined;
@@ -167,7 +176,9 @@ export const ABORT_CASES: Case[] = cases([], {
       );
     }
   },
-  async 'stop lets a job finish within drain, and leaves other job types alone'(scene) {
+  async "stop lets a job finish within the drain timeout, and doesn't affect other job types"(
+    scene,
+  ) {
     const { holdfast, untilJob } = scene;
     const [stop, otherStop] = [new Stop(), new Stop()];
     const jobs = holdfast.defineJob(JOB, stop.wait, { atMostOnce: true });
@@ -183,7 +194,7 @@ export const ABORT_CASES: Case[] = cases([], {
     otherStop.release();
     await otherResult;
   },
-  async "drain limits how long a schedule's stop waits for its run"({ holdfast }) {
+  async 'stopping a schedule only waits for its current run until the drain timeout'({ holdfast }) {
     const stop = new Stop();
     const schedule = holdfast.defineJob(JOB, stop.wait, { cron: YEARLY });
     await untilDefined(holdfast);

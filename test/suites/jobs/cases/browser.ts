@@ -1,4 +1,4 @@
-/** The reads behind the console's job pages. */
+/** Tests the queries behind the console's job pages. */
 import assert from 'node:assert/strict';
 import { type JobChange, newJob } from '../../../../packages/holdfast/src/jobs/job-rows.ts';
 import { insert, update } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
@@ -93,7 +93,7 @@ export const BROWSER_CASES: Case[] = cases([], {
     assert.deepEqual(await count({ name: 'export' }), { completed: 1 });
     assert.deepEqual(await count({ name: JOB, ...KEY }), { waiting: 1, delayed: 1 });
   },
-  async 'a search says that there are more matches if one job type exactly fills the page'(scene) {
+  async 'a search reports more matches even if the first job type exactly fills the page'(scene) {
     const { holdfast } = scene;
     await holdfast.defineJob('a').enqueueMany(range(50).map((id) => ({ id, ...KEY })));
     await holdfast.defineJob('b').enqueue(undefined, KEY);
@@ -130,7 +130,7 @@ export const BROWSER_CASES: Case[] = cases([], {
     assert.deepEqual(await count({}), { waiting: 1 });
     assert.deepEqual(await listAll(scene, 'waiting', 10), ['import ours']);
   },
-  async 'the console tells which jobs a job is waiting for'({ holdfast }) {
+  async 'the console shows which jobs are ahead of a waiting job'({ holdfast }) {
     const stop = new Stop();
     const jobs = holdfast.defineJob(JOB, stop.wait);
     await jobs.enqueueMany(['z', 'y', 'x', 'w'].map((id) => ({ id, ...KEY })));
@@ -183,7 +183,9 @@ export const BROWSER_CASES: Case[] = cases([], {
     assert.deepEqual(await read(), [['0/1', '150/0'], { medianMs: 250, p95Ms: 250 }, undefined]);
     assert.deepEqual(await read('export'), [['0/1'], undefined, undefined]);
   },
-  async "an old batch doesn't crowd recent jobs out of the chart or the search"(scene) {
+  async "a large batch of old jobs doesn't crowd recent jobs out of the console's chart or search"(
+    scene,
+  ) {
     await scene.holdfast.jobs.get(JOB, 'any');
     const nowMs = scene.own.tables.now();
     const completed = (name: string, id: string, agoMs: number) => {

@@ -1,4 +1,7 @@
-/** Tests which jobs `retryFailed` and `schedules.trigger` retry, and the order in which those jobs run. */
+/**
+ * Tests which jobs `retryFailed` and `schedules.trigger` retry, and the order in which those jobs
+ * run.
+ */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { remove, update } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
@@ -8,7 +11,10 @@ import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 const REQUEUE = /"set":\{"state":"queued"/;
 const NOTHING_SKIPPED = { orderingKey: 0, atMostOnce: 0, uniqueKey: 0 };
 
-/** Returns a handler that fails each job's first attempt, and adds the ID of every later attempt to `ran`. */
+/**
+ * Returns a handler that fails each job's first attempt, and adds the ID of every later attempt to
+ * `ran`.
+ */
 function failingOnce(ran: string[]) {
   return (_: undefined, job: Job<unknown>) => (job.attempt === 1 ? fail() : ran.push(job.id));
 }
@@ -21,12 +27,12 @@ const SKIPPING_CASES = cases([], {
     expectRows,
     untilJob,
   }) {
-    const work = async (_: undefined, job: Job<unknown, number>) => {
+    const handler = async (_: undefined, job: Job<unknown, number>) => {
       if (job.id.startsWith('old') && job.attempt === 1) fail();
       if (job.checkpoint === 0) await job.saveCheckpoint(1, writing(job.id));
       if (job.id === 'new and failed') fail();
     };
-    const jobs = holdfast.defineJob(JOB, work, { retries: 0, initialCheckpoint: 0 });
+    const jobs = holdfast.defineJob(JOB, handler, { retries: 0, initialCheckpoint: 0 });
     await jobs.enqueueMany(keyed(['old 1', 'new and failed']));
     await untilJob('new and failed', 'failed');
     await jobs.enqueueMany(keyed(['old 2', 'new and pruned'], { orderingKey: 'other' }));
@@ -43,15 +49,15 @@ const SKIPPING_CASES = cases([], {
     });
     await expectRows('new and failed', 'new and pruned');
 
-    // As a control, including the skipped jobs lets the older ones write last.
+    // As a control, force the skipped jobs to be retried, which lets the older ones write last.
     const included = await holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true });
     assert.deepEqual(included, { retried: 3, skipped: NOTHING_SKIPPED });
     for (const id of ['old 1', 'old 2']) await untilJob(id, 'completed');
   },
   async 'retryFailed retries an in-doubt job that holds its ordering key'({ holdfast, untilJob }) {
-    const work = (_: undefined, job: Job<unknown>) =>
+    const handler = (_: undefined, job: Job<unknown>) =>
       job.attempt === 1 && job.effect('charge', fail);
-    await holdfast.defineJob(JOB, work, { retries: 0 }).enqueue(undefined, { id: 'a', ...KEY });
+    await holdfast.defineJob(JOB, handler, { retries: 0 }).enqueue(undefined, { id: 'a', ...KEY });
     await untilJob('a', 'in-doubt');
     const result = await holdfast.jobs.retryFailed({ name: JOB });
     assert.deepEqual(result, { retried: 1, skipped: NOTHING_SKIPPED });
@@ -71,7 +77,7 @@ const SKIPPING_CASES = cases([], {
         skipped: { orderingKey: 0, atMostOnce: 2, uniqueKey: 0 },
       });
   },
-  async "triggering a schedule only retries its run's ordered jobs if they're included"({
+  async 'triggering a schedule only retries jobs with an ordering key if includeOrdered is set'({
     holdfast,
     untilJob,
   }) {
@@ -91,16 +97,16 @@ const SKIPPING_CASES = cases([], {
     await untilJob('b', 'completed');
     assert.deepEqual(ran, ['plain', 'a', 'b']);
   },
-  async 'included jobs wait for a newer job that holds their key, and then run in order'({
+  async 'with includeOrdered, retried jobs wait for a newer job that holds their key, then run in order'({
     holdfast,
     own,
     untilJob,
   }) {
     const ran: string[] = [];
     const stop = new Stop();
-    const work = (_: undefined, job: Job<unknown>) =>
+    const handler = (_: undefined, job: Job<unknown>) =>
       job.id === 'holder' ? stop.wait() : failingOnce(ran)(_, job);
-    await holdfast.defineJob(JOB, work, { retries: 0 }).enqueueMany(keyed([...'cab', 'holder']));
+    await holdfast.defineJob(JOB, handler, { retries: 0 }).enqueueMany(keyed([...'cab', 'holder']));
     await stop.reached;
     const result = await holdfast.jobs.retryFailed({ name: JOB, includeOrdered: true });
     assert.deepEqual(result, { retried: 3, skipped: NOTHING_SKIPPED });
@@ -112,8 +118,9 @@ const SKIPPING_CASES = cases([], {
 });
 
 const LOCKING_CASES = cases(['async callbacks'], {
-  // MongoDB updates rows one at a time in the order of their keys, so a locked row stops an update halfway.
-  async "included jobs stay in order if the oldest one's row is locked during the retry"({
+  // MongoDB updates rows one at a time in the order of their keys, so a locked row stops an update
+  // halfway.
+  async "with includeOrdered, retried jobs stay in order even if the oldest job's row is locked"({
     holdfast,
     own,
     open,

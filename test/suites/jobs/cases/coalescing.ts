@@ -1,4 +1,7 @@
-/** Coalescing: a job absorbs the identical jobs behind it, but a handler always starts after the last of them was enqueued. */
+/**
+ * Tests coalescing, where a job absorbs the identical jobs that are queued behind it. A handler
+ * must always start after the last absorbed job was enqueued.
+ */
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
@@ -14,7 +17,10 @@ const ABSORB = /"set":\{"state":"skipped"/;
 
 const returnId = (_: undefined, job: Job<unknown>) => job.id;
 
-/** Coalescing skips rows that a dispatcher has locked, and those jobs then run on their own. This rules that race out. */
+/**
+ * Delays coalescing until the dispatcher is idle. Otherwise, it would skip the rows that the
+ * dispatcher has locked, and those jobs would run separately.
+ */
 function coalesceAfterDispatch(replica: Replica): void {
   replica.intercept = (text, send) =>
     READ_NEXT.test(text) ? untilDispatched(replica).then(send) : send();
@@ -59,7 +65,7 @@ export const COALESCING_CASES: Case[] = [
       await jobs.enqueueAndWait('x', { id: '4' });
       assert.deepEqual(ran, ['0x', '2y', '3x']);
     },
-    async 'run in another process gets the outcome of the job that absorbed its own'({
+    async 'enqueueAndWait in another process gets the outcome of the job that absorbed its job'({
       holdfast,
       own,
       open,
@@ -93,7 +99,7 @@ export const COALESCING_CASES: Case[] = [
         'a',
       );
     },
-    async 'jobs that are enqueued after the handler has started get one more run'({
+    async 'identical jobs that are enqueued after the handler has started coalesce into one more run'({
       holdfast,
       own,
     }) {
@@ -155,7 +161,7 @@ export const COALESCING_CASES: Case[] = [
         'b',
       );
     },
-    async "a replaced worker doesn't absorb a job that its successor started too early to see"({
+    async "a stale worker doesn't coalesce a job that was enqueued after the new attempt started"({
       holdfast,
       own,
       open,
@@ -181,7 +187,8 @@ export const COALESCING_CASES: Case[] = [
         await jobs.enqueue(undefined, { id: `${id} late`, ...KEY });
         await untilDispatched(own);
         await frozen.resume();
-        // Once it thaws, the worker finds out that it was replaced, so any write has to finish first.
+        // Wait for any write to finish first, because the worker finds out that it was replaced as
+        // soon as it thaws.
         await setImmediate().then(() => absorbing);
         old.thaw();
         await old.holdfast.close();
@@ -204,7 +211,7 @@ export const COALESCING_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'a job that commits late still runs, even though a newer one has already started'({
+    async 'a job whose enqueue commits late still runs, even if a newer identical job has started'({
       holdfast,
       open,
     }) {

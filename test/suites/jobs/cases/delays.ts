@@ -50,7 +50,7 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.ok(Math.min(...startedMs) >= dueMs, `${startedMs} should be at least ${dueMs}`);
     assert.equal((await jobs.get('tomorrow'))!.state, 'delayed');
   },
-  async 'a job with no delay left runs right away'({ holdfast }) {
+  async 'a job runs immediately if its delay is zero or its runAt is in the past'({ holdfast }) {
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id);
     const results = await Promise.all([
       jobs.enqueueAndWait(undefined, { id: 'zero', delay: 0 }),
@@ -102,7 +102,7 @@ export const DELAY_CASES: Case[] = cases([], {
   }) {
     const jobs = holdfast.defineJob(JOB, nothing);
     const options = { delay: '1h', ...KEY };
-    // On SQLite, these callbacks are synchronous, and so is `start`.
+    // On SQLite, both the callback and `enqueue` are synchronous.
     const startAndFail = (tx: unknown) => {
       const started: unknown = jobs.enqueue(undefined, { id: 'rolled back', tx, ...options });
       return started instanceof Promise ? started.then(fail) : fail();
@@ -126,7 +126,7 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.equal((await jobs.enqueue(undefined, { id: 'a', ...KEY })).created, false);
     assert.deepEqual(await readRow(own, 'a'), before);
   },
-  async 'a snoozed job keeps its key and its checkpoint, and uses no retry'({
+  async "a snoozed job keeps its ordering key and checkpoint, and doesn't use up a retry"({
     holdfast,
     own,
     changeRow,
@@ -178,7 +178,11 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.deepEqual(outcomes, ['attempt-ended']);
     await expectRows();
   },
-  async 'a snooze inside a commit rolls that commit back'({ holdfast, writing, expectRows }) {
+  async "snoozing inside a job's transaction rolls the transaction back"({
+    holdfast,
+    writing,
+    expectRows,
+  }) {
     const jobs = holdfast.defineJob(
       JOB,
       async (_, job) => {
@@ -187,13 +191,13 @@ export const DELAY_CASES: Case[] = cases([], {
           if (job.id.endsWith('swallowed')) assert.throws(() => job.snooze(0));
           else job.snooze(0);
         };
-        const work = (tx: unknown) => {
+        const callback = (tx: unknown) => {
           const written = writing(job.id)(tx);
           return written instanceof Promise ? written.then(snooze) : snooze();
         };
         return await (job.id.startsWith('commit')
-          ? job.saveCheckpoint(1, work)
-          : job.complete(work));
+          ? job.saveCheckpoint(1, callback)
+          : job.complete(callback));
       },
       { retries: 0, initialCheckpoint: 0 },
     );
@@ -214,7 +218,7 @@ export const DELAY_CASES: Case[] = cases([], {
     });
     assert.equal((await jobs.get('a'))!.attempts, 1);
   },
-  async "short snoozes add up to a stall, but a long one doesn't"({
+  async 'a job can be reported as stalled during a short snooze, but not during a long one'({
     holdfast,
     changeRow,
     untilJob,

@@ -1,4 +1,4 @@
-/** `runDueJobs`, in processes that don't run anything in the background. */
+/** Tests `runDueJobs`, which is for processes that can't run a worker in the background. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { update } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
@@ -10,7 +10,7 @@ const NOTHING = { completed: 0, failed: 0, inDoubt: 0, rescheduled: 0, hasTimedO
 const ON_DEMAND = { worker: false } as const;
 
 export const DUE_JOB_CASES: Case[] = cases([], {
-  async 'runDueJobs works through every kind of due job, and then sends nothing more'(scene) {
+  async 'runDueJobs runs every kind of due job, and stops querying once it returns'(scene) {
     const replica = await scene.open({ serverless: true });
     const { holdfast } = replica;
     const ran: string[] = [];
@@ -54,7 +54,9 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.deepEqual([sent, replica.foregroundTimers.size], [[], 0]);
   },
 
-  async 'overlapping calls and a worker run each job once, within their concurrency'(scene) {
+  async 'overlapping runDueJobs calls and a worker run each job once without exceeding concurrency'(
+    scene,
+  ) {
     const ids = range(40);
     await scene.holdfast.defineJob(JOB).enqueueMany(jobsFor(ids));
     const ran: string[] = [];
@@ -75,7 +77,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.deepEqual(ran.sort(), ids);
   },
 
-  async 'at the timeout, a job that has saved a checkpoint is handed over and resumes in the next call'({
+  async 'when runDueJobs times out, a job that saved a checkpoint resumes in the next call'({
     holdfast,
   }) {
     const signals: AbortSignal[] = [];
@@ -94,7 +96,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.deepEqual(await holdfast.runDueJobs(), { ...NOTHING, completed: 1 });
   },
 
-  async "a job that can't finish within a call uses up a retry"({
+  async "a job that can't finish within one runDueJobs call uses up a retry"({
     holdfast,
     own,
     untilJob,
@@ -120,7 +122,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.equal(own.foregroundTimers.size, 0);
   },
 
-  async "one call's timeout doesn't stop a job that another call or a worker is running"(scene) {
+  async "a runDueJobs timeout doesn't stop a job that another call or a worker is running"(scene) {
     for (const worker of [false, true]) {
       const { holdfast } = await scene.open();
       const running = new Stop();
@@ -136,7 +138,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     }
   },
 
-  async 'runDueJobs takes over the job of a function that was frozen'(scene) {
+  async 'runDueJobs takes over a job from a serverless function that was frozen'(scene) {
     const frozen = await scene.open({ serverless: true });
     const started = new Stop();
     await frozen.holdfast.defineJob(JOB, started.wait, ON_DEMAND).enqueue(undefined, { id: 'a' });
@@ -146,7 +148,8 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     await started.reached;
     assert.deepEqual(await warm.holdfast.runDueJobs(), NOTHING);
     await scene.loseWorker(frozen, 'a');
-    // The platform freezes a function in between its calls, which isn't an outage.
+    // Serverless platforms freeze a function between invocations, and that gap must not be mistaken
+    // for an outage.
     warm.skipAhead(8_000);
     await until('the takeover', async () => (await warm.holdfast.runDueJobs()).completed === 1);
     frozen.thaw();
@@ -154,7 +157,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert.equal((await interrupted).completed, 0);
   },
 
-  async 'a serverless function runs each due scheduled run once'(scene) {
+  async 'a scheduled run only happens once when two serverless functions call runDueJobs'(scene) {
     const define = async () => {
       const replica = await scene.open({ serverless: true });
       const callback = scene.writing('ran', replica);
@@ -182,7 +185,10 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     await holdfast.defineJob(JOB, running.wait, ON_DEMAND).enqueue();
     const result = holdfast.runDueJobs();
     await running.reached;
-    const schedule = holdfast.defineJob('tick', ran.wait, { cron: '* * * * * *', ...ON_DEMAND });
+    const schedule = holdfast.defineJob('every second', ran.wait, {
+      cron: '* * * * * *',
+      ...ON_DEMAND,
+    });
     await Promise.race([ran.reached, result.then(fail)]);
     await schedule.stop({ drain: 0 });
     running.release();
@@ -204,7 +210,8 @@ export const DUE_JOB_CASES: Case[] = cases([], {
 
   async "runDueJobs doesn't spin while enqueueAndWait is storing a job"({ holdfast, own }) {
     const jobs = holdfast.defineJob(JOB, () => {}, ON_DEMAND);
-    // Only a process that has a lease inserts a job as already taken.
+    // Run a job first to get a lease, because a process without one can't insert a job as already
+    // running.
     await jobs.enqueueAndWait();
     const inserting = new Stop();
     let polls = 0;
@@ -220,7 +227,8 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     const pollsWhileInserting = polls;
     inserting.release();
     await Promise.all([result, waiting]);
-    // During a shutdown, there's nothing to poll for, so the same spin would block the event loop forever.
+    // During a shutdown, the loop wouldn't send any polls, so spinning would block the event loop
+    // forever.
     assert(pollsWhileInserting < 10, `it polled ${pollsWhileInserting} times in a second`);
   },
 
@@ -247,12 +255,12 @@ export const DUE_JOB_CASES: Case[] = cases([], {
   }) {
     await holdfast.defineJob(JOB, () => {}, ON_DEMAND).enqueue();
     for (const statements of [/./, /"increment":"attempts"/, /"table":"workers"/]) {
-      const endOutage = own.refuse(statements);
+      const endOutage = own.failRequests(statements);
       own.skipAhead(10_000);
       await assert.rejects(holdfast.runDueJobs({ timeout: '1s' }), { code: 'unavailable' });
       endOutage();
     }
-    setTimeout(own.refuse(), 500);
+    setTimeout(own.failRequests(), 500);
     assert.equal((await holdfast.runDueJobs()).completed, 1);
   },
 

@@ -1,4 +1,4 @@
-/** Enqueuing jobs, and awaiting them. */
+/** Tests enqueuing jobs and waiting for their results. */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,7 +13,7 @@ export const ENQUEUE_CASES: Case[] = [
       own,
       untilJob,
     }) {
-      own.refuse(/"columns":\["name","state","check_at"\]/);
+      own.failRequests(/"columns":\["name","state","check_at"\]/);
       const jobs = holdfast.defineJob(JOB, nothing);
       await own.client.transact(async (tx) => {
         await jobs.enqueueMany([{ id: 'plain' }, { id: 'ordered', orderingKey: 'k' }], { tx });
@@ -22,7 +22,7 @@ export const ENQUEUE_CASES: Case[] = [
       await untilJob('plain', 'completed');
       await untilJob('ordered', 'completed');
     },
-    async 'the checks for a job that was rolled back come to an end'({ open }) {
+    async 'a worker eventually stops checking for a job whose enqueue was rolled back'({ open }) {
       const replica = await open();
       const jobs = replica.holdfast.defineJob(JOB, nothing);
       let checks = 0;
@@ -53,7 +53,11 @@ export const ENQUEUE_CASES: Case[] = [
     },
   }),
   ...cases([], {
-    async 'a worker finishes a job whose producer is gone'({ holdfast, open, untilJob }) {
+    async 'a worker runs a job even after the process that enqueued it has shut down'({
+      holdfast,
+      open,
+      untilJob,
+    }) {
       const web = await open();
       const imports = web.holdfast.defineJob<{ file: string }>(JOB);
       assert.deepEqual(
@@ -74,16 +78,16 @@ export const ENQUEUE_CASES: Case[] = [
       assert.deepEqual([checkpoint, result], [7, 'x']);
     },
     async 'enqueue recognizes its own job after a lost response'({ holdfast, own }) {
-      const lost = own.loseAnswer(/"insert"/);
+      const lost = own.loseResponse(/"insert"/);
       assert.equal((await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' })).created, true);
       await lost;
     },
-    async 'a job without an ID gets its own, and a lost response does not duplicate it'({
+    async "enqueue generates an ID if none is given, and a lost response doesn't duplicate the job"({
       holdfast,
       own,
     }) {
       const jobs = holdfast.defineJob<string>(JOB);
-      const lost = own.loseAnswer(/"insert"/);
+      const lost = own.loseResponse(/"insert"/);
       const first = await jobs.enqueue('same');
       await lost;
       const second = await jobs.enqueue('same');
@@ -159,7 +163,7 @@ export const ENQUEUE_CASES: Case[] = [
       await jobs.enqueueAndWait();
       await expectRows('a', 'b');
     },
-    async 'a job whose name no worker defines is kept, and reported'({
+    async 'a job whose type has no worker is kept and reported in the overview'({
       holdfast,
       changeRow,
       untilJob,
@@ -179,7 +183,7 @@ export const ENQUEUE_CASES: Case[] = [
       holdfast.defineJob(JOB, nothing);
       await untilJob('a', 'completed');
     },
-    async 'a process that is no worker runs its own ids, and no others'({ holdfast }) {
+    async "with worker: false, a process only runs the jobs that it's waiting for"({ holdfast }) {
       const ran: string[] = [];
       const jobs = holdfast.defineJob(JOB, (_, job) => void ran.push(job.id), {
         worker: false,
@@ -211,7 +215,10 @@ export const ENQUEUE_CASES: Case[] = [
         );
       assert.equal((await web.get('a'))!.attempts, 1);
     },
-    async 'a signal ends the wait for a job, which goes on'({ holdfast, untilJob }) {
+    async 'aborting enqueueAndWait stops the wait, but the job keeps running'({
+      holdfast,
+      untilJob,
+    }) {
       const [stop, abort] = [new Stop(), new AbortController()];
       const run = fails(
         holdfast
@@ -226,7 +233,9 @@ export const ENQUEUE_CASES: Case[] = [
       stop.release();
       await untilJob('a', 'completed');
     },
-    async 'a job that has started never has the outcome rejected'({ holdfast }) {
+    async 'once a job has started, errors from enqueueAndWait have an unknown outcome'({
+      holdfast,
+    }) {
       const endings = {
         throws: fail,
         unstorable: () => 1n,
@@ -241,7 +250,9 @@ export const ENQUEUE_CASES: Case[] = [
       await fails(jobs.enqueueAndWait(undefined, { id: 'unstorable' }), 'job-failed', 'unknown');
       await fails(jobs.enqueueAndWait(undefined, { id: 'cancelled' }), 'cancelled', 'unknown');
     },
-    async 'a job that awaits itself, or a job for which it leaves no slot, fails'({ holdfast }) {
+    async 'enqueueAndWait throws deadlock if a job waits for itself or for a job that needs its slot'({
+      holdfast,
+    }) {
       const runInner = async (inner: string): Promise<unknown> => {
         try {
           return inner && (await jobs.enqueueAndWait(inner === 'self' ? inner : '', { id: inner }));
@@ -271,7 +282,7 @@ export const ENQUEUE_CASES: Case[] = [
       );
       request.disable();
     },
-    async 'bad definitions are refused'({ holdfast }) {
+    async 'defineJob rejects invalid options and invalid or duplicate names'({ holdfast }) {
       for (const options of [
         { concurrency: 0 },
         { retries: 1.5 },
@@ -304,7 +315,7 @@ export const ENQUEUE_CASES: Case[] = [
         'deadlock',
       );
     },
-    async 'an open commit and an open enqueue hold up neither a repeated enqueue nor other jobs'({
+    async "open transactions don't block a duplicate enqueue or keep other jobs from running"({
       holdfast,
       open,
       untilJob,

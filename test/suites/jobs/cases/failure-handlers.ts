@@ -1,4 +1,7 @@
-/** `onFailure` runs once for each way a job can fail, and everything else waits for it. */
+/**
+ * Checks that `onFailure` runs once however a job fails, and that other operations on the job wait
+ * for it.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Failure, NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
@@ -16,7 +19,7 @@ function recordFailures({ writing }: Scene) {
   return { failures, onFailure };
 }
 
-/** Leaves the job "a" with a pending handler that no worker is running. */
+/** Leaves job "a" with a pending `onFailure` handler and no worker to run it. */
 async function giveUpWithoutWorker({ holdfast, open }: Scene, options = {}): Promise<void> {
   const started = new Stop();
   const jobs = (await open()).holdfast.defineJob(JOB, started.wait, {
@@ -118,7 +121,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       assert.deepEqual([job.attempts, job.failureHandlerError], [1, undefined]);
     },
 
-    async 'after ten attempts, onFailure is reported and the ordering key moves on'({
+    async 'after ten failed attempts, onFailure is logged as failed and the ordering key is released'({
       holdfast,
       own,
       untilJob,
@@ -187,7 +190,9 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       await scene.expectRows('failed a', 'ran');
     },
 
-    async 'a retry still needs force if a worker without atMostOnce ran onFailure'(scene) {
+    async 'retrying an atMostOnce job needs force, even if a worker without that option ran onFailure'(
+      scene,
+    ) {
       await giveUpWithoutWorker(scene);
       scene.holdfast.defineJob(JOB, fail, { onFailure: scene.writing('failed') });
       await scene.untilJob('a', 'failed');
@@ -200,9 +205,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       assert.equal((await scene.untilJob('a', 'cancelled')).failureHandler, 'failed');
     },
 
-    async 'a worker without onFailure leaves it to one that has it, even if that one is slower'(
-      scene,
-    ) {
+    async "a worker that doesn't define onFailure leaves it for a slower worker that does"(scene) {
       const [newer, busy] = [await scene.open(), new Stop()];
       const onFailure = scene.writing('failed a', newer);
       const jobs = newer.holdfast.defineJob(JOB, busy.wait, { concurrency: 1, onFailure });

@@ -1,6 +1,6 @@
 /**
- * Checks that a job's row acts as its fence: only the current attempt can commit, and each page
- * commits once.
+ * Checks that a job's row fences its attempts, so that only the current attempt can commit and each
+ * checkpoint commits once.
  */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
@@ -9,7 +9,7 @@ import { type Case, COMMIT, cases, hang, JOB, range, Stop, until } from '../scen
 
 export const FENCE_CASES: Case[] = [
   ...cases([], {
-    async 'a frozen attempt commits nothing, even if a restore gives its number to the next'({
+    async "a stale attempt can't commit, even if a database restore reuses its attempt number"({
       holdfast,
       open,
       writing,
@@ -17,17 +17,17 @@ export const FENCE_CASES: Case[] = [
       changeRow,
     }) {
       const [frozen, stale, next] = [await open(), new Stop(), new Stop()];
-      const refusal = Promise.withResolvers<unknown>();
-      const work = (_: undefined, job: Job<unknown, number>) =>
+      const rejection = Promise.withResolvers<unknown>();
+      const handler = (_: undefined, job: Job<unknown, number>) =>
         stale
           .wait()
           .then(() => job.saveCheckpoint(1, writing('stale', frozen)))
-          .then(refusal.resolve, refusal.reject)
+          .then(rejection.resolve, rejection.reject)
           .then(hang);
       // If a slot were free, an in-flight poll could claim the restored job and use up the attempt
       // number.
       await frozen.holdfast
-        .defineJob(JOB, work, { concurrency: 1, initialCheckpoint: 0 })
+        .defineJob(JOB, handler, { concurrency: 1, initialCheckpoint: 0 })
         .enqueue(undefined, { id: 'a' });
       await stale.reached;
       frozen.freeze();
@@ -41,12 +41,12 @@ export const FENCE_CASES: Case[] = [
         .enqueueAndWait(undefined, { id: 'a' });
       await next.reached;
       stale.release();
-      await fails(refusal.promise, 'attempt-ended', 'unknown');
+      await fails(rejection.promise, 'attempt-ended', 'unknown');
       next.release();
       await run;
       await expectRows('next');
     },
-    async 'a job repeats a page whose commit the database has lost'({ holdfast, changeRow }) {
+    async "a job redoes a step if the database loses that step's commit"({ holdfast, changeRow }) {
       const pages: string[] = [];
       const jobs = holdfast.defineJob(
         JOB,
@@ -63,7 +63,7 @@ export const FENCE_CASES: Case[] = [
       await jobs.enqueueAndWait(undefined, { id: 'last' });
       assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
     },
-    async 'a commit does not take another one of its attempt for its own'({
+    async "saveCheckpoint doesn't mistake an unexpected commit in the same attempt for its own"({
       holdfast,
       changeRow,
       writing,
@@ -80,20 +80,25 @@ export const FENCE_CASES: Case[] = [
       await jobs.enqueueAndWait(undefined, { id: 'a' });
       await expectRows('page');
     },
-    async 'finish ends the job in its commit'({ holdfast, writing, expectRows, untilJob }) {
+    async 'complete finishes the job when its transaction commits, even if the handler never returns'({
+      holdfast,
+      writing,
+      expectRows,
+      untilJob,
+    }) {
       await holdfast
         .defineJob(JOB, (_, job) => job.complete(writing('billed')).then(hang))
         .enqueue(undefined, { id: 'a' });
       assert.equal((await untilJob('a', 'completed')).result, 'billed');
       await expectRows('billed');
     },
-    async 'a commit that is not awaited fails its job'({ holdfast }) {
+    async 'a job fails if its handler returns without awaiting saveCheckpoint'({ holdfast }) {
       const jobs = holdfast.defineJob(JOB, (_, job) => void job.saveCheckpoint(1).catch(nothing), {
         initialCheckpoint: 0,
       });
       await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), /still running/);
     },
-    async 'a cancelled job saves the response of its call, and stores it only after a retry'({
+    async "a cancelled job saves its effect's response, but only runs store if the job is retried"({
       holdfast,
       writing,
       expectRows,
@@ -118,7 +123,7 @@ export const FENCE_CASES: Case[] = [
       await fails(jobs.enqueueAndWait(undefined, { id: 'a' }), 'cancelled', 'unknown');
       assert.deepEqual([await holdfast.effect('charge', () => 'first'), calls], ['first', 0]);
     },
-    async 'the effects of one job run side by side'({ holdfast, writing }) {
+    async 'a job can run several effects concurrently'({ holdfast, writing }) {
       const jobs = holdfast.defineJob(JOB, (_, job) =>
         Promise.all(
           range(6).map((id) => job.effect(id, nothing, { payload: null, store: writing(id) })),
@@ -129,18 +134,18 @@ export const FENCE_CASES: Case[] = [
         [range(6), 1],
       );
     },
-    async 'a restart and a time limit free the slot of an attempt that hangs'({
+    async 'a restart or a timeout frees the concurrency slot of a hung attempt'({
       holdfast,
       untilJob,
     }) {
       const signals: AbortSignal[] = [];
-      const work = (_: undefined, job: Job<unknown>) =>
+      const handler = (_: undefined, job: Job<unknown>) =>
         job.attempt === 1 && signals.push(job.signal) && hang();
       await holdfast
-        .defineJob('limited', work, { concurrency: 1, timeout: '200ms' })
+        .defineJob('limited', handler, { concurrency: 1, timeout: '200ms' })
         .enqueueAndWait(undefined, { id: 'a' });
       await holdfast
-        .defineJob(JOB, work, { concurrency: 1, stalledAfter: 0 })
+        .defineJob(JOB, handler, { concurrency: 1, stalledAfter: 0 })
         .enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 2);
       await holdfast.jobs.retry(JOB, 'a');
@@ -154,14 +159,14 @@ export const FENCE_CASES: Case[] = [
     },
   }),
   ...cases(['evicting an older holder'], {
-    async 'a takeover ends the open commit of a frozen worker'({
+    async "taking over a job rolls back the frozen worker's open transaction"({
       holdfast,
       open,
       writing,
       expectRows,
       loseWorker,
     }) {
-      // Without this long idle limit, the database would end the transaction by itself.
+      // The idle timeout is long so that the database doesn't abort the transaction by itself.
       const [frozen, stop] = [await open({ idleTimeout: '10m' }), new Stop()];
       await frozen.holdfast
         .defineJob(
@@ -185,12 +190,18 @@ export const FENCE_CASES: Case[] = [
         .enqueueAndWait(undefined, { id: 'a', waitTimeout: '40s' });
       await expectRows('first', 'after 1');
     },
-    async 'cancel ends the hung commit of a live worker'({ holdfast, open, writing, expectRows }) {
+    async 'cancelling a job rolls back its hung transaction, even though the worker is alive'({
+      holdfast,
+      open,
+      writing,
+      expectRows,
+    }) {
       const [worker, stop] = [await open(), new Stop()];
-      const work = (tx: unknown) => Promise.resolve(writing('hung', worker)(tx)).then(stop.wait);
+      const callback = (tx: unknown) =>
+        Promise.resolve(writing('hung', worker)(tx)).then(stop.wait);
       const run = fails(
         worker.holdfast
-          .defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
+          .defineJob(JOB, (_, job) => job.saveCheckpoint(1, callback), { initialCheckpoint: 0 })
           .enqueueAndWait(undefined, { id: 'a' }),
         'cancelled',
         'unknown',
@@ -204,12 +215,12 @@ export const FENCE_CASES: Case[] = [
     async 'a signal aborts the wait for an unacknowledged commit'({ openBehindProxy }) {
       const { replica, proxy } = await openBehindProxy();
       const abort = new AbortController();
-      const work = (): void => {
+      const callback = (): void => {
         proxy.silence();
         setTimeout(() => abort.abort(), 500);
       };
       await fails(
-        replica.holdfast.withIdempotencyKey('a', work, { signal: abort.signal }),
+        replica.holdfast.withIdempotencyKey('a', callback, { signal: abort.signal }),
         'cancelled',
         'unknown',
       ).finally(() => proxy.cut());
@@ -256,13 +267,13 @@ export const FENCE_CASES: Case[] = [
         abort.abort();
         return send();
       });
-      const work = async (tx: unknown) => {
+      const callback = async (tx: unknown) => {
         await writing('once', replica)(tx);
-        // The driver for MongoDB repeats a commit once by itself.
+        // The MongoDB driver retries a commit once on its own, so two responses have to be lost.
         proxy.loseAnswers(COMMIT, 2);
       };
       await fails(
-        replica.holdfast.withIdempotencyKey('a', work, { signal: abort.signal }),
+        replica.holdfast.withIdempotencyKey('a', callback, { signal: abort.signal }),
         'cancelled',
         'unknown',
       );

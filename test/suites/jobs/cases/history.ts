@@ -1,4 +1,4 @@
-/** What a job's row says about its past: its payload, its attempts, and its progress. */
+/** Tests what Holdfast records about a job: its payload, its attempts, and its progress. */
 import assert from 'node:assert/strict';
 import type { JobDetails } from '../../../../packages/holdfast/src/index.ts';
 import { select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
@@ -95,7 +95,7 @@ export const HISTORY_CASES: Case[] = cases([], {
     assert.doesNotMatch(JSON.stringify(rows), /secret/);
   },
 
-  async "an operator who doesn't know the job's type still erases the payload when cancelling"({
+  async 'keepPayload: false erases the payload even if another process cancels the job'({
     holdfast,
     open,
     untilJob,
@@ -131,7 +131,10 @@ export const HISTORY_CASES: Case[] = cases([], {
     assert.equal((await scene.untilJob('a', 'cancelled')).payload, 'secret');
   },
 
-  async 'a tight loop of updateProgress takes one write, which others can read'({ holdfast, own }) {
+  async 'calling updateProgress in a tight loop only causes one write, which get then returns'({
+    holdfast,
+    own,
+  }) {
     let writes = 0;
     own.intercept = async (text, send) => {
       const response = await send();

@@ -6,7 +6,7 @@ import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
 
 export const IDEMPOTENCY_CASES: Case[] = [
   ...cases([], {
-    async 'withIdempotencyKey commits one of many calls, and all get the stored result'({
+    async 'concurrent withIdempotencyKey calls commit once and all return the same result'({
       own,
       open,
       writing,
@@ -20,11 +20,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       assert.equal(results.size, 1);
       await expectRows(...(results as Set<string>));
     },
-    async 'only a commit whose work ignores its tx gets a warning, once for each callback'({
-      own,
-      holdfast,
-      writing,
-    }) {
+    async "a callback that doesn't use its tx is warned about once"({ own, holdfast, writing }) {
       const warnings = () => own.logs.filter((text) => text.includes("didn't use its tx"));
       const others = holdfast.defineJob('other');
       const jobs = holdfast.defineJob(
@@ -61,14 +57,14 @@ export const IDEMPOTENCY_CASES: Case[] = [
         '1970-01-01T00:00:00.000Z',
       );
     },
-    async 'ids are compared as bytes, and values return unchanged'({ holdfast }) {
+    async 'IDs are compared byte for byte, and stored values come back unchanged'({ holdfast }) {
       const ids = ['a', 'A', 'a ', 'ä', '😀', '😁', "'$hf$?\\", '$where', '€'.repeat(512)];
       for (const id of ids) await holdfast.withIdempotencyKey(id, () => `${id}\0`);
       for (const id of ids) assert.equal(await holdfast.withIdempotencyKey(id, fail), `${id}\0`);
       const jobs = holdfast.defineJob(JOB, (payload: string, job) => job.id + payload);
       for (const id of ids) assert.equal(await jobs.enqueueAndWait(id, { id }), id + id);
     },
-    async 'a bad payload is refused before anything is stored or called'({ holdfast }) {
+    async 'an invalid payload is rejected before anything is stored or called'({ holdfast }) {
       const jobs = holdfast.defineJob<unknown>(JOB);
       for (const payload of [
         1n,
@@ -117,16 +113,16 @@ export const IDEMPOTENCY_CASES: Case[] = [
         [{ a: 1, b: 2 }, undefined],
       );
     },
-    async 'an expired id runs again, although no sweep has removed it'({ open }) {
+    async "an expired ID can be used again even if its row hasn't been pruned yet"({ open }) {
       const replica = await open({ retention: '1ms' });
-      replica.refuse(/"kind":"delete".*"limit"/);
+      replica.failRequests(/"kind":"delete".*"limit"/);
       const { holdfast } = replica;
       let runs = 0;
-      const work = () => ++runs;
-      const jobs = holdfast.defineJob(JOB, work);
+      const callback = () => ++runs;
+      const jobs = holdfast.defineJob(JOB, callback);
       for (const call of [
-        () => holdfast.withIdempotencyKey('a', work),
-        () => holdfast.effect('a', work),
+        () => holdfast.withIdempotencyKey('a', callback),
+        () => holdfast.effect('a', callback),
         () => jobs.enqueueAndWait(undefined, { id: 'a' }),
       ]) {
         const first = await call();
@@ -134,7 +130,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
         assert.equal(await call(), first + 1);
       }
     },
-    async 'withIdempotencyKey takes a lock, or a grant that another process has sent with the name of its lock'({
+    async 'withIdempotencyKey can be fenced by a lock, or by a token that another process sent'({
       open,
       locks,
       namespace,
@@ -156,9 +152,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async 'a callback that hangs ends with its signal, and frees its idempotency key'({
-      holdfast,
-    }) {
+    async 'aborting a hung withIdempotencyKey call frees its idempotency key'({ holdfast }) {
       const [stop, abort] = [new Stop(), new AbortController()];
       const call = fails(
         holdfast.withIdempotencyKey('a', stop.wait, { signal: abort.signal }),
@@ -176,7 +170,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
         'deadlock',
       );
     },
-    async 'a frozen once loses its id after the idle limit'({
+    async 'a frozen withIdempotencyKey call loses its key after the idle timeout'({
       holdfast,
       open,
       writing,
@@ -195,7 +189,7 @@ export const IDEMPOTENCY_CASES: Case[] = [
       assert.equal(await late, 'next');
       await expectRows('next');
     },
-    async 'thirty stores and thirty jobs that share a counter all commit'({
+    async '30 effects and 30 jobs all commit even though they update the same counter'({
       holdfast,
       own,
       server,

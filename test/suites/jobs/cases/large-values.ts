@@ -1,11 +1,14 @@
-/** Payloads and results of up to 4 MiB, which only the calls that need them read. */
+/**
+ * Checks that payloads and results can be up to 4 MiB, and that only the calls that need them read
+ * them.
+ */
 import assert from 'node:assert/strict';
 import { select } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails } from '../../database/scene.ts';
 import { type Case, cases, JOB, range, Stop } from '../scene.ts';
 
 const BYTES_MAX = 4 * 2 ** 20;
-/** Its JSON takes exactly 4 MiB, and starts with characters that need escaping. */
+/** Characters that need escaping. `LARGEST` starts with them, and is exactly 4 MiB as JSON. */
 const ODD = `<a href='$hf$'>ü😀\\?</a>`;
 const LARGEST = ODD + 'x'.repeat(BYTES_MAX - Buffer.byteLength(JSON.stringify(ODD)));
 const LARGE = 'x'.repeat(100_000);
@@ -52,7 +55,7 @@ export const LARGE_VALUE_CASES: Case[] = cases([], {
       await fails(own.client.guard({ payloadBytesMax, clock: own }), 'invalid-argument');
   },
 
-  async 'a worker reads each large payload once, and lists and checkpoints read none'({
+  async "a worker reads each large payload once, and doesn't read it for lists or checkpoints"({
     holdfast,
     open,
     untilJob,

@@ -48,7 +48,7 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     await scene.untilJob('c', 'completed');
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
   },
-  async 'a retried job that has not lost its ordering key yet counts once, as waiting'(scene) {
+  async 'a retried job that still holds its ordering key is counted once, as a waiting job'(scene) {
     await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', ...KEY });
     await scene.changeRow('a', { state: 'failed', has_key: true });
     assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
@@ -98,7 +98,7 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
       ['later'],
     );
   },
-  async 'list rejects an ordering key that is empty, has no job name, or has a foreign cursor'({
+  async "list rejects an empty ordering key, a key without a job name, and another list's cursor"({
     holdfast,
   }) {
     await holdfast.defineJob(JOB).enqueueMany(jobsWithKey(['a', 'b']));
@@ -118,7 +118,9 @@ export const OPERATOR_KEY_CASES: Case[] = cases([], {
     await scene.untilJob('b', 'completed');
     assert.equal((await readSummary(scene)).blockedKeys, 0);
   },
-  async 'a delayed job only lacks a worker once it has been due for a minute'(scene) {
+  async "a delayed job is only reported as lacking a worker once it's been due for a minute"(
+    scene,
+  ) {
     await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a', delay: '1h' });
     const nowMs = scene.own.tables.now();
     for (const [dueInMs, lacksWorker] of [

@@ -1,4 +1,6 @@
-/** Ordering keys when things go wrong: calls without a response, cancellations, and waits that can't end. */
+/**
+ * Tests ordering keys when things go wrong, such as unanswered calls, cancellations, and deadlocks.
+ */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
@@ -8,7 +10,7 @@ import { type Case, cases, fail, JOB, Stop, until } from '../scene.ts';
 
 const CANCEL = /"set":\{"state":"cancelled"/;
 
-/** Returns a handler that does nothing for any job but the first. */
+/** Returns a handler that calls `handler` for job "a" and does nothing for other jobs. */
 function first(handler: (job: Job<unknown>) => unknown) {
   return (_: undefined, job: Job<unknown>) => job.id === 'a' && handler(job);
 }
@@ -110,7 +112,9 @@ const DOUBT_CASES = cases([], {
 });
 
 const REPAIR_CASES = cases([], {
-  async "a stale grant doesn't let a retried job overtake an older one"(scene) {
+  async "a dispatcher's stale write doesn't let a job overtake an older one after both are retried"(
+    scene,
+  ) {
     const { holdfast, open, changeRow, own } = scene;
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     await changeRow('a', { state: 'failed', check_at: null });
@@ -121,24 +125,24 @@ const REPAIR_CASES = cases([], {
     // Meanwhile, the job runs on another worker and fails, and an operator retries both jobs.
     await changeRow('b', { state: 'failed' });
     for (const id of 'ab') await holdfast.jobs.retry(JOB, id);
-    paused.refuse();
+    paused.failRequests();
     await grant.resume();
     assert.equal((await readRow(own, 'b')).state, 'queued');
   },
-  async "a cancel by key also cancels the successor from the holder's last commit"({
+  async 'cancelling by ordering key also cancels a job that the running job enqueues as it completes'({
     holdfast,
     own,
     open,
     untilJob,
   }) {
     const stop = new Stop();
-    const work = async (_: undefined, job: Job<unknown>): Promise<void> => {
+    const handler = async (_: undefined, job: Job<unknown>): Promise<void> => {
       await stop.wait();
       await job.complete((tx) =>
         timers.enqueue(undefined, { id: 'next', tx, ...KEY, delay: '1h' }),
       );
     };
-    const timers = (await open()).holdfast.defineJob(JOB, work);
+    const timers = (await open()).holdfast.defineJob(JOB, handler);
     await timers.enqueue(undefined, { id: 'a', ...KEY });
     await stop.reached;
     const write = holdNext(own, CANCEL);
@@ -160,7 +164,7 @@ const REPAIR_CASES = cases([], {
       'unknown',
     );
   },
-  async "run fails with a deadlock if the job ahead on its key needs the caller's slot"({
+  async "enqueueAndWait throws deadlock if an earlier job with the same key needs the caller's slot"({
     holdfast,
   }) {
     const parent = async (): Promise<unknown> => {
@@ -170,14 +174,17 @@ const REPAIR_CASES = cases([], {
     const jobs = holdfast.defineJob(JOB, first(parent), { concurrency: 1 });
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 'deadlock');
   },
-  async "with worker: false, run uses a known job's stored key to run the jobs ahead of it"({
+  async 'with worker: false, waiting for an existing job also runs earlier jobs with its ordering key'({
     holdfast,
   }) {
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id, { worker: false });
     await jobs.enqueueMany(keyed('ab'));
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), 'b');
   },
-  async 'a serverless run that gives up also hands back the job ahead of it'({ holdfast, open }) {
+  async 'in serverless mode, an aborted enqueueAndWait hands back the earlier job that it was running'({
+    holdfast,
+    open,
+  }) {
     const [stop, abort] = [new Stop(), new AbortController()];
     const jobs = (await open({ serverless: true })).holdfast.defineJob(JOB, stop.wait, {
       worker: false,
@@ -189,7 +196,10 @@ const REPAIR_CASES = cases([], {
     await fails(running, 'cancelled', 'unknown');
     assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'waiting');
   },
-  async 'a serverless run leaves no flag claimed when it returns'({ own, open }) {
+  async "in serverless mode, enqueueAndWait releases the job's ordering key before it returns"({
+    own,
+    open,
+  }) {
     const jobs = (await open({ serverless: true })).holdfast.defineJob(JOB, nothing, {
       worker: false,
     });

@@ -1,4 +1,6 @@
-/** Ordering keys: jobs with the same key run one at a time and in order, and a key never gets stuck. */
+/**
+ * Ordering keys: jobs with the same key run one at a time and in order, and a key never gets stuck.
+ */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
@@ -27,11 +29,11 @@ const LATER = { ...KEY, delay: '1h' } as const;
 const POLL = /"columns":\["name","state","check_at"\]/;
 const CANCEL = /"set":\{"state":"cancelled"/;
 
-/** Returns a handler that records the ID of each job it starts, and then calls `work`. */
-function recording(ran: string[], work: (job: Job<unknown>) => unknown = nothing) {
+/** Returns a handler that records the ID of each job it starts, and then calls `callback`. */
+function recording(ran: string[], callback: (job: Job<unknown>) => unknown = nothing) {
   return (_: undefined, job: Job<unknown>) => {
     ran.push(job.id);
-    return work(job);
+    return callback(job);
   };
 }
 
@@ -43,7 +45,8 @@ const ORDER_CASES = cases([], {
   }) {
     const events: string[] = [];
     const workers = [await open(), await open()];
-    // The order of the calls counts, not the order of the IDs or the producers' clocks.
+    // Jobs have to run in the order of the `enqueue` calls, whatever their IDs or the producer's
+    // clock suggest.
     await holdfast.defineJob(JOB).enqueueMany(keyed('zy'));
     await skewEstimate(own, -HOUR_MS);
     await holdfast.defineJob(JOB).enqueueMany(keyed('ba'));
@@ -84,7 +87,7 @@ const ORDER_CASES = cases([], {
     stop.release();
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), orderingKey);
   },
-  async 'a long list is stored in order, because its first jobs may run before the rest arrive'({
+  async 'enqueueMany stores a long list in order, since its first jobs may run before the rest arrive'({
     holdfast,
     own,
   }) {
@@ -108,14 +111,15 @@ const ORDER_CASES = cases([], {
       ids,
     );
   },
-  async 'a list keeps its order inside a transaction, and follows the jobs of other processes'({
+  async "jobs enqueued in a transaction keep their order, and run after another process's earlier jobs"({
     holdfast,
     own,
     changeRow,
   }) {
     const ran: string[] = [];
     await holdfast.defineJob(JOB).enqueue(undefined, { id: 'first', ...KEY });
-    // Each process counts positions on its own.
+    // Each process has its own position counter, so another process's job can have a much higher
+    // position.
     await changeRow('first', { position: 2 ** 40 });
     await own.client.transact(async (tx) => {
       await holdfast.defineJob(JOB).enqueueMany(keyed('dbeca'), { tx });
@@ -145,7 +149,8 @@ const ORDER_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const jobs = holdfast.defineJob(JOB, recording(ran));
-    // A worker that's behind doesn't even know that the first job is due.
+    // In the second round, the worker's clock is behind, so it doesn't know that the first job is
+    // due.
     for (const [ids, skewMs] of [
       ['ab', 0],
       ['cd', -HOUR_MS],
@@ -153,7 +158,7 @@ const ORDER_CASES = cases([], {
       const [first, second] = [...ids] as [string, string];
       await jobs.enqueueMany(keyed(ids, LATER));
       await skewEstimate(own, skewMs);
-      const allowReleases = own.refuse(RELEASE);
+      const allowReleases = own.failRequests(RELEASE);
       const dueMs = own.tables.now() - 1_000;
       await changeRow(first, { due_at: dueMs });
       await changeRow(second, { due_at: dueMs, state: 'queued', ...FLAG });
@@ -176,16 +181,19 @@ const ORDER_CASES = cases([], {
     await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(own);
-    const allowPolls = own.refuse(POLL);
-    await until('a refused poll', () => own.logs.some((line) => line.includes('was lost')));
+    const allowPolls = own.failRequests(POLL);
+    await until('a failed poll', () => own.logs.some((line) => line.includes('was lost')));
     stop.release();
     await untilJob('b', 'completed');
     allowPolls();
   },
-  async 'more than 100 keys are handed out in one round'({ holdfast, own }) {
+  async 'the dispatcher hands out ordering keys even when more than 100 are waiting'({
+    holdfast,
+    own,
+  }) {
     const ids = range(110);
     await holdfast.defineJob(JOB).enqueueMany(ids.map((id) => ({ id, orderingKey: id })));
-    own.refuse(TAKE);
+    own.failRequests(TAKE);
     holdfast.defineJob(JOB, nothing);
     await untilDispatched(own);
     const { items } = await holdfast.jobs.list({ limit: ids.length });
@@ -196,8 +204,8 @@ const ORDER_CASES = cases([], {
 const HOLDER_CASES = cases([], {
   async 'a job keeps its key while it waits for a retry'({ holdfast, own, changeRow }) {
     const ran: string[] = [];
-    const work = recording(ran, (job) => job.id === 'a' && job.attempt === 1 && fail());
-    const jobs = holdfast.defineJob(JOB, work, { backoff: '1h' });
+    const callback = recording(ran, (job) => job.id === 'a' && job.attempt === 1 && fail());
+    const jobs = holdfast.defineJob(JOB, callback, { backoff: '1h' });
     await jobs.enqueueMany(keyed('ab'));
     await until('the failure', async () => (await jobs.get('a'))!.error !== undefined);
     await jobs.enqueue(undefined, { id: 'c', ...KEY });
@@ -216,16 +224,16 @@ const HOLDER_CASES = cases([], {
   }) {
     const [old, stop] = [await open(), new Stop()];
     let staleWrite: Promise<unknown> | undefined;
-    const work = (_: undefined, job: Job<unknown>) => {
+    const handler = (_: undefined, job: Job<unknown>) => {
       staleWrite ??= stop.wait().then(() => job.complete(writing('stale', old)));
       return staleWrite;
     };
-    await old.holdfast.defineJob(JOB, work, { concurrency: 1 }).enqueueMany(keyed('ab'));
+    await old.holdfast.defineJob(JOB, handler, { concurrency: 1 }).enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(old);
     await untilJob('a', 'running');
     await loseWorker(old, 'a');
-    old.refuse(CLAIM);
+    old.failRequests(CLAIM);
     holdfast.defineJob(JOB, (_, job) => job.complete(writing(job.id)));
     await untilJob('b', 'completed');
     stop.release();
@@ -240,8 +248,8 @@ const HOLDER_CASES = cases([], {
     untilJob,
   }) {
     const ran: string[] = [];
-    const work = recording(ran, (job) => job.id === 'a' && job.effect('charge', fail));
-    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
+    const callback = recording(ran, (job) => job.id === 'a' && job.effect('charge', fail));
+    const jobs = holdfast.defineJob(JOB, callback, { retries: 0 });
     await jobs.enqueueMany(keyed('ab'));
     assert.equal((await untilJob('a', 'in-doubt')).holdsKey, true);
     assert.ok(await isBlocked(own, 'b'));
@@ -259,9 +267,9 @@ const HOLDER_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const stop = new Stop();
-    const work = (job: Job<unknown>) =>
+    const callback = (job: Job<unknown>) =>
       job.attempt === 1 ? job.id !== 'last' && fail() : job.id === 'holder' && stop.wait();
-    const jobs = holdfast.defineJob(JOB, recording(ran, work), { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, recording(ran, callback), { retries: 0 });
     await jobs.enqueueMany(keyed(['holder', ...'cba']));
     await untilJob('a', 'failed');
     await holdfast.jobs.retry(JOB, 'holder');
@@ -283,8 +291,9 @@ const HOLDER_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const stop = new Stop();
-    const work = (job: Job<unknown>) => (job.id === 'a' ? job.effect('charge', fail) : stop.wait());
-    const jobs = holdfast.defineJob(JOB, recording(ran, work), { retries: 0 });
+    const callback = (job: Job<unknown>) =>
+      job.id === 'a' ? job.effect('charge', fail) : stop.wait();
+    const jobs = holdfast.defineJob(JOB, recording(ran, callback), { retries: 0 });
     await jobs.enqueueMany(keyed('abc'));
     await untilJob('a', 'in-doubt');
     await decide('charge', 'abandon');
@@ -298,7 +307,7 @@ const HOLDER_CASES = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'aabac']);
   },
-  async "a late release doesn't take the key away from a job that has snoozed since"({
+  async "a dispatcher's delayed write doesn't take the ordering key from a job that has since snoozed"({
     holdfast,
     own,
     changeRow,
@@ -314,7 +323,7 @@ const HOLDER_CASES = cases([], {
       recording(ran, (job) => job.id === 'a' && job.attempt === 1 && job.snooze('1h')),
     );
     await release.reached;
-    // Another worker releases the job first.
+    // Simulate another worker that moves the job out of the delayed state first.
     await changeRow('a', { state: 'queued', ...FLAG });
     await untilJob('a', 'delayed');
     await holdfast.jobs.retry(JOB, 'earlier');
@@ -323,7 +332,12 @@ const HOLDER_CASES = cases([], {
     await untilJob('earlier', 'completed');
     assert.deepEqual(ran, ['a', 'a', 'earlier']);
   },
-  async "a late grant can't give the key to a second job"({ holdfast, own, open, untilJob }) {
+  async "a dispatcher's delayed write can't give an ordering key to a second job"({
+    holdfast,
+    own,
+    open,
+    untilJob,
+  }) {
     const [slow, stop] = [await open(), new Stop()];
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     await holdfast.jobs.cancel(JOB, 'a');
@@ -348,7 +362,7 @@ const PROGRESS_CASES = cases([], {
     untilJob,
   }) {
     await holdfast.defineJob(JOB).enqueueMany(keyed('abc'));
-    const allowTakes = own.refuse(TAKE);
+    const allowTakes = own.failRequests(TAKE);
     const grant = holdNext(own, GRANT);
     holdfast.defineJob(JOB, nothing);
     await grant.reached;
@@ -360,7 +374,7 @@ const PROGRESS_CASES = cases([], {
     allowTakes();
     await untilJob('c', 'completed');
   },
-  async 'cancelling a due job that the key was kept free for lets the next one run'({
+  async "cancelling a due job that's first in line for an ordering key lets the next job run"({
     holdfast,
     own,
     untilJob,
@@ -368,7 +382,7 @@ const PROGRESS_CASES = cases([], {
     await holdfast
       .defineJob(JOB)
       .enqueueMany([...keyed('a', { ...KEY, runAt: new Date(0) }), ...keyed('b')]);
-    own.refuse(RELEASE);
+    own.failRequests(RELEASE);
     holdfast.defineJob(JOB, nothing);
     assert.ok(await isBlocked(own, 'b'));
     await holdfast.jobs.cancel(JOB, 'a');
@@ -388,7 +402,7 @@ const PROGRESS_CASES = cases([], {
     await clear.resume();
     await untilJob('a', 'completed');
   },
-  async "a key moves on after a claim's response is lost, and that claim is never resent"({
+  async 'an ordering key is handed out even if the dispatcher loses the response to its claim'({
     holdfast,
     own,
     untilJob,
@@ -416,7 +430,7 @@ const PROGRESS_CASES = cases([], {
     await frozen.holdfast.defineJob(JOB, nothing).enqueueMany(keyed('ab'));
     await grant.reached;
     frozen.freeze();
-    frozen.refuse(TAKE);
+    frozen.failRequests(TAKE);
     holdfast.defineJob(JOB, nothing);
     await untilJob('b', 'completed');
     await grant.resume();
@@ -428,7 +442,7 @@ const PROGRESS_CASES = cases([], {
     open,
     untilJob,
   }) {
-    own.refuse(CLAIM);
+    own.failRequests(CLAIM);
     const jobs = holdfast.defineJob(JOB, nothing);
     await jobs.enqueue(undefined, { id: 'a', ...KEY, delay: 1 });
     await untilJob('a', 'waiting');
@@ -449,7 +463,7 @@ const PROGRESS_CASES = cases([], {
     await jobs.enqueueMany(keyed('ab'));
     await stop.reached;
     await untilDispatched(worker);
-    const allowClaims = worker.refuse(CLAIM);
+    const allowClaims = worker.failRequests(CLAIM);
     stop.release();
     await until('the job to end', async () => (await readRow(worker, 'a'))?.state !== 'running');
     await backdate('jobs', 'a');
@@ -462,7 +476,12 @@ const PROGRESS_CASES = cases([], {
 });
 
 const RUN_CASES = cases([], {
-  async "run waits for its turn, even if there's a free slot"({ holdfast, own, open, untilJob }) {
+  async "enqueueAndWait waits for the job's ordering key, even if there's a free slot"({
+    holdfast,
+    own,
+    open,
+    untilJob,
+  }) {
     const stop = new Stop();
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && stop.wait());
     await jobs.enqueue(undefined, { id: 'a', ...KEY });
@@ -474,7 +493,10 @@ const RUN_CASES = cases([], {
     stop.release();
     await Promise.all([result, untilJob('b', 'completed')]);
   },
-  async "run fails with a deadlock if it needs the calling job's own key"({ holdfast, untilJob }) {
+  async "enqueueAndWait throws deadlock if it needs the calling job's own ordering key"({
+    holdfast,
+    untilJob,
+  }) {
     const jobs = holdfast.defineJob(JOB, async (_, job): Promise<void> => {
       if (job.id !== 'outer') return;
       await jobs.enqueueAndWait(undefined, { id: 'other key', ...OTHER_KEY });
@@ -487,7 +509,7 @@ const RUN_CASES = cases([], {
     assert.equal((await untilJob('outer', 'completed')).attempts, 1);
     await untilJob('same key', 'completed');
   },
-  async 'with worker: false, run also runs the jobs ahead of it on its key, but no others'({
+  async 'with worker: false, enqueueAndWait runs earlier jobs with the same ordering key, but no others'({
     holdfast,
   }) {
     const ran: string[] = [];
@@ -497,7 +519,7 @@ const RUN_CASES = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'd', ...KEY, delay: 1, waitTimeout: '40s' });
     assert.deepEqual(ran, [...'abcd']);
   },
-  async 'with worker: false, run takes over a job that another process abandoned with the key'({
+  async "with worker: false, enqueueAndWait takes over a dead worker's job that holds the ordering key"({
     holdfast,
     open,
     loseWorker,
@@ -510,7 +532,7 @@ const RUN_CASES = cases([], {
     await stop.reached;
     await holdfast.jobs.get(JOB, 'a');
     await loseWorker(old, 'a');
-    old.refuse();
+    old.failRequests();
     const jobs = holdfast.defineJob(JOB, recording(ran), { worker: false });
     await jobs.enqueueAndWait(undefined, { id: 'b', ...KEY, waitTimeout: '40s' });
     stop.release();
@@ -526,11 +548,11 @@ const CANCEL_CASES = cases([], {
   }) {
     const ran: string[] = [];
     const stop = new Stop();
-    const work = async (job: Job<unknown>) => {
+    const callback = async (job: Job<unknown>) => {
       if (job.id === 'a') await stop.wait();
       await job.complete(writing(job.id));
     };
-    const jobs = holdfast.defineJob(JOB, recording(ran, work));
+    const jobs = holdfast.defineJob(JOB, recording(ran, callback));
     await jobs.enqueueMany([
       ...keyed('abc'),
       ...keyed('d', LATER),
@@ -611,7 +633,10 @@ const OPEN_TRANSACTION_CASES = cases(['async callbacks'], {
     await jobs.enqueueAndWait(undefined, { id: 'z' });
     assert.deepEqual(ran, [...'abz']);
   },
-  async "a job's open final commit blocks its own key, but no others"({ holdfast, own }) {
+  async "a job that's still committing blocks its own ordering key, but no others"({
+    holdfast,
+    own,
+  }) {
     const stop = new Stop();
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && job.complete(stop.wait));
     await jobs.enqueueMany(keyed('ab'));

@@ -1,4 +1,7 @@
-/** While a provider deduplicates a job's unanswered call, the job keeps retrying instead of waiting for an operator. */
+/**
+ * Checks that a job with an unanswered call keeps retrying, instead of waiting for an operator, for
+ * as long as the provider deduplicates the call (`idempotentFor`).
+ */
 import assert from 'node:assert/strict';
 import {
   type Job,
@@ -38,7 +41,9 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     assert.equal((await jobs.get('a'))!.result, 'paid');
   },
 
-  async 'the job also keeps retrying if it fails before it reaches the effect again'(scene) {
+  async 'within idempotentFor, a job keeps retrying even if it fails before reaching its effect again'(
+    scene,
+  ) {
     const jobs = scene.holdfast.defineJob(
       JOB,
       (_, job) => (job.attempt === 1 ? job.effect('charge', fail, WINDOW) : fail()),
@@ -48,7 +53,7 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     await untilAttempts(scene, 7);
   },
 
-  async 'the job also keeps retrying if it times out during the call'(scene) {
+  async 'within idempotentFor, a job keeps retrying even if it times out during the call'(scene) {
     const jobs = scene.holdfast.defineJob(
       JOB,
       (_, job) => job.effect('charge', hang, { ...WINDOW, timeout: '5s' }),
@@ -58,7 +63,9 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     await untilAttempts(scene, 6);
   },
 
-  async 'the job becomes in doubt when the window closes, even in the middle of a backoff'(scene) {
+  async 'a job becomes in doubt when idempotentFor runs out, even in the middle of a backoff'(
+    scene,
+  ) {
     const { holdfast, own, untilJob } = scene;
     const handler = async (_: unknown, job: Job<unknown>) => {
       await job.effect('charge', fail, WINDOW).finally(async () => {
@@ -76,7 +83,7 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     await until('the advice', () => own.errorLogs.some((text) => advice.test(text)));
   },
 
-  async 'a job that no longer reaches its effect also becomes in doubt when the window closes'(
+  async 'a job becomes in doubt when idempotentFor runs out, even if it no longer reaches its effect'(
     scene,
   ) {
     const { tables } = scene.own;
@@ -106,12 +113,14 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     assert.equal(await findWindowEnd('23h'), endMs);
   },
 
-  async 'explicit retries, atMostOnce, and NonRetryableError take precedence'({ holdfast }) {
-    const refuse = () => Promise.reject(new NonRetryableError('declined'));
+  async 'retries, atMostOnce, and NonRetryableError stop a job from retrying for all of idempotentFor'({
+    holdfast,
+  }) {
+    const decline = () => Promise.reject(new NonRetryableError('declined'));
     const variants: [JobOptions<undefined>, () => unknown, string, number][] = [
       [{ retries: 3 }, fail, 'in-doubt', 4],
       [{ atMostOnce: true }, fail, 'failed', 1],
-      [{}, refuse, 'in-doubt', 1],
+      [{}, decline, 'in-doubt', 1],
     ];
     for (const [at, [options, call, state, attempts]] of variants.entries()) {
       const jobs = holdfast.defineJob(

@@ -8,7 +8,9 @@ import { type Case, cases, fail, hang, JOB, range, type Scene, Stop, until } fro
 
 type Handler = (job: Job<unknown, number>) => Promise<unknown>;
 
-/** Stops a handler that would otherwise be retried forever. */
+/**
+ * After this many attempts, the test handler succeeds, so that a bug can't make it retry forever.
+ */
 const ATTEMPTS_MAX = 12;
 
 export const PROGRESS_CASES: Case[] = cases([], {
@@ -34,7 +36,8 @@ export const PROGRESS_CASES: Case[] = cases([], {
   },
   async "getting back to the checkpoint that an attempt started from isn't progress"(scene) {
     await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
-    // After a long enough cycle, the row no longer remembers the job's earlier checkpoints.
+    // The row only remembers recent checkpoints, so simulate a job whose earlier ones have dropped
+    // out.
     await scene.changeRow('a', { checkpoint: '50', attempts: 2, failures: 2 });
     const outcome = await runToEnd(scene, async (job) => {
       for (const percent of [10, 50]) await job.saveCheckpoint(percent);
@@ -50,7 +53,9 @@ export const PROGRESS_CASES: Case[] = cases([], {
     assert.equal(outcome, 'completed in attempt 6');
     assert.equal((await readRow(scene.own, 'a')).recent_checkpoints, null);
   },
-  async 'a new checkpoint counts even if the attempt times out before it sees the commit'(scene) {
+  async "a new checkpoint counts as progress even if the attempt times out before it's confirmed"(
+    scene,
+  ) {
     const { holdfast, own, changeRow, untilJob } = scene;
     await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
     await changeRow('a', { failures: 2 });
@@ -102,7 +107,7 @@ export const PROGRESS_CASES: Case[] = cases([], {
     });
     assert.equal(outcome, 'failed in attempt 3');
   },
-  async "a completed effect resets the counts in the job's row, in case the worker crashes next"(
+  async 'a completed effect resets the stored failure and crash counts, in case the worker crashes next'(
     scene,
   ) {
     const stop = new Stop();
@@ -115,7 +120,10 @@ export const PROGRESS_CASES: Case[] = cases([], {
   },
 });
 
-/** Runs one job with two retries until it completes or fails, and says which attempt that happened in. */
+/**
+ * Runs one job with two retries until it completes or fails, and says which attempt that happened
+ * in.
+ */
 async function runToEnd({ holdfast }: Scene, handler: Handler): Promise<string> {
   const jobs = holdfast.defineJob(
     JOB,

@@ -55,7 +55,9 @@ const JOB_CASES = cases([], {
     assert.equal(await result, 'report for Ann');
     assert.equal((await worker.holdfast.jobs.list()).items.length, 1);
   },
-  async 'with no retention, a job with an ordering key frees its ID as soon as it ends'({ open }) {
+  async 'with no retention, the ID of a job with an ordering key is reusable as soon as the job finishes'({
+    open,
+  }) {
     let runs = 0;
     const replica = await open(BRIEF);
     const jobs = replica.holdfast.defineJob(JOB, () => ++runs);
@@ -71,7 +73,7 @@ const JOB_CASES = cases([], {
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     await changeRow('b', { check_at: null });
     await changeRow('a', { state: 'completed', has_key: true, expires_at: Date.now() - 1_000 });
-    // No dispatcher gets to this job's flag before the job is deleted.
+    // Postpone the dispatcher's check of this job until after the job has been deleted.
     await changeRow('a', { check_at: Date.now() + HOUR_MS });
     const deletion = holdNext(web, /"kind":"delete","table":"jobs"/);
     const enqueuing = web.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
@@ -82,7 +84,9 @@ const JOB_CASES = cases([], {
     await Promise.all([deletion.resume(), enqueuing]);
     await untilJob('b', 'completed');
   },
-  async "queued jobs are only checked once, even if their key's holder has just finished"(scene) {
+  async 'a queued job gets its ordering key even if it was checked before the last holder released it'(
+    scene,
+  ) {
     const { holdfast, changeRow, untilJob } = scene;
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     await changeRow('a', { state: 'completed', has_key: true, check_at: Date.now() + HOUR_MS });
@@ -103,13 +107,11 @@ const JOB_CASES = cases([], {
     await jobs.enqueueAndWait('new', { id: 'a' });
     await fails(jobs.enqueueAndWait('old', { id: 'b' }), 'not-found', 'unknown');
   },
-  async "after a lost response, enqueue doesn't store a job again that may have been pruned"(
-    scene,
-  ) {
+  async "after a lost response, enqueue doesn't recreate a job that may have been pruned"(scene) {
     const [worker, web] = [await scene.open(BRIEF), await scene.open(BRIEF)];
     let runs = 0;
     worker.holdfast.defineJob(JOB, () => ++runs);
-    const outage = web.loseAnswer(INSERT_JOB, async () => {
+    const outage = web.loseResponse(INSERT_JOB, async () => {
       await untilCompleted(worker, 'a');
       await scene.prune('jobs', 'a');
       web.skipAhead(45_000);
@@ -118,11 +120,11 @@ const JOB_CASES = cases([], {
     await Promise.all([outage, fails(enqueuing, 'not-found', 'unknown')]);
     assert.equal(runs, 1);
   },
-  async "after a lost response, enqueue doesn't store a job again whose ID was reused"(scene) {
+  async "after a lost response, enqueue doesn't recreate a job whose ID has been reused"(scene) {
     const [worker, web] = [await scene.open(BRIEF), await scene.open(BRIEF)];
     const ran: string[] = [];
     const jobs = worker.holdfast.defineJob(JOB, (text: string) => void ran.push(text));
-    const outage = web.loseAnswer(INSERT_JOB, async () => {
+    const outage = web.loseResponse(INSERT_JOB, async () => {
       await untilExpired(worker, 'a');
       await jobs.enqueueAndWait('second', { id: 'a' });
     });
@@ -130,17 +132,19 @@ const JOB_CASES = cases([], {
     await Promise.all([outage, fails(enqueuing, 'not-found', 'unknown')]);
     assert.deepEqual(ran, ['first', 'second']);
   },
-  async "a retry whose response is lost doesn't claim that it changed nothing"(scene) {
+  async 'jobs.retry reports an unknown outcome if its response is lost and the job then completes'(
+    scene,
+  ) {
     const { holdfast, own, untilJob } = scene;
     const jobs = (await scene.open()).holdfast.defineJob(JOB, nothing);
     await jobs.enqueue(undefined, { id: 'a', delay: '1h' });
-    void own.loseAnswer(/"requested_at":/, async () => void (await untilJob('a', 'completed')));
+    void own.loseResponse(/"requested_at":/, async () => void (await untilJob('a', 'completed')));
     await fails(holdfast.jobs.retry(JOB, 'a'), 'conflict', 'unknown');
   },
-  async "a cancel whose response is lost doesn't claim that the job never existed"({ open }) {
+  async 'with no retention, jobs.cancel succeeds even if its response is lost'({ open }) {
     const replica = await open(BRIEF);
     await replica.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
-    void replica.loseAnswer(/"state":"cancelled"/);
+    void replica.loseResponse(/"state":"cancelled"/);
     await replica.holdfast.jobs.cancel(JOB, 'a');
     assert.equal((await readRow(replica, 'a')).state, 'cancelled');
   },
@@ -164,7 +168,7 @@ const EFFECT_CASES = cases([], {
     await Promise.all([read.resume(), fails(waiting, 'not-found', 'unknown')]);
     assert.equal(calls, 1);
   },
-  async "a late response doesn't bring back a pruned effect, which would be stored again"(scene) {
+  async "a late response doesn't recreate a pruned effect and run its store callback again"(scene) {
     const [slow, other] = [await scene.open(BRIEF), await scene.open(BRIEF)];
     const pay = (replica: Replica) =>
       replica.holdfast.effect('a', () => 'paid', {
@@ -190,7 +194,7 @@ const EFFECT_CASES = cases([], {
     await untilExpired(replica, 'a');
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'a' }), 2);
   },
-  async "a sweep doesn't keep an expired effect for a newer job with its job's ID"(scene) {
+  async "an expired effect is pruned even if a newer job has reused its job's ID"(scene) {
     let calls = 0;
     const handler = (_: undefined, job: Job<unknown>) => job.effect('a', () => ++calls);
     const jobs = scene.holdfast.defineJob(JOB, handler, { worker: false });
@@ -261,7 +265,7 @@ const IDEMPOTENCY_CASES = [
 ];
 
 const SWEEP_CASES = cases([], {
-  async "a sweep continues after a batch that isn't full, because another sweep may have shared it"(
+  async 'pruning continues after a partial batch, since another process may have deleted part of it'(
     scene,
   ) {
     const replica = await scene.open();
@@ -291,7 +295,7 @@ const SWEEP_CASES = cases([], {
     await holdfast.defineJob(JOB).enqueueMany(keyed('abc'));
     for (const id of 'ab') await holdfast.jobs.cancel(JOB, id);
     for (const id of 'ab') await scene.prune('jobs', id);
-    // Pruning them didn't strand the job behind them.
+    // Check that pruning the cancelled jobs didn't strand the job behind them.
     holdfast.defineJob(JOB, nothing);
     await scene.untilJob('c', 'completed');
   },
@@ -304,7 +308,7 @@ export const PRUNING_CASES: Case[] = [
   ...SWEEP_CASES,
 ];
 
-/** `get` doesn't return an expired job, so this reads the row. */
+/** Waits for a job to complete. It reads the row directly, because `get` hides expired jobs. */
 function untilCompleted(replica: Replica, id: string): Promise<unknown> {
   return until(`job ${id} to complete`, async () => {
     return (await readRow(replica, id))?.state === 'completed';

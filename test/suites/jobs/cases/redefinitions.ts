@@ -1,4 +1,4 @@
-/** Tests releases that turn a job type into a schedule, or a schedule into a job type. */
+/** Tests deployments that turn a job type into a schedule, or a schedule into a job type. */
 import assert from 'node:assert/strict';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
@@ -11,7 +11,7 @@ const SHORT_TTL = { ttl: '2s' };
 const POLL = /"table":"schedules","where":\{"namespace"/;
 
 export const REDEFINITION_CASES: Case[] = cases([], {
-  async 'adding cron fails the pending jobs, which run in order if they are retried after a rollback'({
+  async "adding cron fails a type's pending jobs, and retrying them after a rollback keeps their order"({
     holdfast,
     own,
     open,

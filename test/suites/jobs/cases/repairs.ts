@@ -47,7 +47,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('bad', { response: 'found' });
     assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'bad' }), calls], ['found', 2]);
   },
-  async 'a late response makes its in-doubt job go on'({
+  async 'a late response resumes a job that was in doubt'({
     holdfast,
     changeRow,
     writing,
@@ -63,13 +63,14 @@ export const REPAIR_CASES: Case[] = cases([], {
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
     assert.equal((await untilEffect('a', 'in-doubt')).mayStillCall, true);
-    // The periodic check of in-doubt jobs would resume it too, but only after half a minute.
+    // Postpone the periodic check of in-doubt jobs, which would also resume this job after half a
+    // minute.
     await changeRow('a', { due_at: Date.now() + 3_600_000 });
     stop.release();
     await untilJob('a', 'completed');
     await expectRows('paid');
   },
-  async 'an in-doubt job goes on although the process that has decided its effect died at once'({
+  async 'an in-doubt job resumes even if the process that resolved its effect crashes right afterward'({
     own,
     open,
     decide,
@@ -80,12 +81,12 @@ export const REPAIR_CASES: Case[] = cases([], {
       .defineJob(JOB, (_, job) => job.effect('a', fail))
       .enqueue(undefined, { id: 'a' });
     await untilJob('a', 'in-doubt');
-    own.refuse(/"effect_id":"a"/);
+    own.failRequests(/"effect_id":"a"/);
     await decide('a', { response: 1 });
     await changeRow('a', { due_at: 0 });
     await untilJob('a', 'completed');
   },
-  async 'a mistyped response can be corrected until it is stored, and is kept'({
+  async 'an operator can correct a mistyped response until store succeeds, and the old one is retained'({
     holdfast,
     decide,
     untilJob,
@@ -112,7 +113,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     );
     await fails(decide('a', { response: { id: 'ch_2' } }), 'conflict');
   },
-  async "a response finishes an effect without store, and replaces no provider's response"({
+  async "an operator's response completes an effect without store, but can't replace a real response"({
     holdfast,
     decide,
   }) {
@@ -129,7 +130,11 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const id of ['completed', 'unstored'])
       await fails(decide(id, { response: 2 }), 'conflict');
   },
-  async 'a resolved run goes on while its schedule is paused'({ holdfast, decide, untilJob }) {
+  async 'resolving an effect resumes its scheduled run, even while the schedule is paused'({
+    holdfast,
+    decide,
+    untilJob,
+  }) {
     const schedule = holdfast.defineJob(JOB, (_, job) => job.effect('a', fail), {
       cron: '0 0 1 1 *',
     });
@@ -140,7 +145,10 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', { response: 1 });
     await untilJob(job!.id, 'completed');
   },
-  async 'a later run does not hide the failed items of an earlier one'({ holdfast, untilJob }) {
+  async "a schedule still reports an earlier run's failed jobs after a later run"({
+    holdfast,
+    untilJob,
+  }) {
     const jobs = holdfast.defineJob(JOB, fail, { retries: 0 });
     const schedule = holdfast.schedule('billing', '0 0 1 1 *', (tx) =>
       jobs.enqueue(undefined, { id: 'a', tx }),
@@ -172,7 +180,11 @@ export const REPAIR_CASES: Case[] = cases([], {
     await sleep(1_500);
     assert.equal((await untilJob('a', 'in-doubt')).attempts, 1);
   },
-  async 'abandon cancels the job, and can be undone'({ holdfast, decide, untilJob }) {
+  async 'abandoning an effect cancels its job, and reopening the effect undoes that'({
+    holdfast,
+    decide,
+    untilJob,
+  }) {
     await holdfast
       .defineJob(JOB, (_, job) => job.effect('a', () => job.attempt > 1 || fail()))
       .enqueue(undefined, { id: 'a' });
@@ -185,7 +197,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', 'call-again');
     await untilJob('a', 'completed');
   },
-  async 'a job goes on if its effect is reopened just before the job is cancelled'({
+  async 'a job resumes if its abandoned effect is reopened just before the job would be cancelled'({
     holdfast,
     decide,
     untilJob,
@@ -204,7 +216,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', 'abandon');
     await untilJob('a', 'completed');
   },
-  async 'a response resumes all jobs that share an abandoned effect'({
+  async 'resolving a reopened effect resumes all the jobs that share it'({
     holdfast,
     decide,
     untilJob,
@@ -221,7 +233,10 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('login', { response: 1 });
     await untilBoth('completed');
   },
-  async 'a late copy of cancel or pause does not undo a later decision'({ holdfast, own }) {
+  async "a delayed duplicate of a cancel or pause doesn't undo a later retry or resume"({
+    holdfast,
+    own,
+  }) {
     const copies: (() => Promise<unknown>)[] = [];
     const copy = (pattern: RegExp) =>
       own.once(pattern, (send) => send().finally(() => copies.push(send)));
@@ -236,7 +251,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       [false, 'waiting'],
     );
   },
-  async 'abandon erases no response, whether that comes before or after it'({
+  async 'abandoning an effect keeps its response, whether the response arrives earlier or later'({
     holdfast,
     decide,
     untilEffect,
@@ -263,14 +278,16 @@ export const REPAIR_CASES: Case[] = cases([], {
       assert.equal(await pay(id), 'paid');
     }
   },
-  async 'a worker sweeps expired rows on its own, but not a failed job or its effects'(scene) {
+  async 'a worker prunes expired rows automatically, but keeps a failed job and its effects'(
+    scene,
+  ) {
     const { holdfast, tables } = await scene.open({ retention: '1s' });
     let calls = 0;
-    const work = (_: undefined, job: Job<unknown>) =>
+    const handler = (_: undefined, job: Job<unknown>) =>
       job
         .effect(job.id, () => ++calls)
         .then(() => job.id === 'completed' || job.attempt > 1 || fail());
-    const jobs = holdfast.defineJob(JOB, work, { retries: 0 });
+    const jobs = holdfast.defineJob(JOB, handler, { retries: 0 });
     await fails(jobs.enqueueAndWait(undefined, { id: 'failed' }), 'job-failed', 'unknown');
     await Promise.all([
       jobs.enqueueAndWait(undefined, { id: 'completed' }),
@@ -372,7 +389,10 @@ export const REPAIR_CASES: Case[] = cases([], {
       message: /jobs\.retry/,
     });
   },
-  async 'a page lists each job exactly once while the jobs change state'({ holdfast, changeRow }) {
+  async 'jobs.list returns each job exactly once while the jobs are changing state'({
+    holdfast,
+    changeRow,
+  }) {
     const ids = range(4);
     await holdfast.defineJob(JOB).enqueueMany(jobsFor(ids));
     let isListing = true;
@@ -389,7 +409,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       await Promise.all(changing);
     }
   },
-  async 'only get shows the error behind an in-doubt effect, until the effect is done'({
+  async 'only effects.get shows the full error of an in-doubt effect, and only until it completes'({
     holdfast,
     own,
     decide,
@@ -418,7 +438,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await until('the late error', async () => (await holdfast.effects.get('a'))!.error === 'Error');
     assert.equal((await holdfast.effects.get('a'))!.errorDetail, undefined);
   },
-  async 'the failed jobs of a parent or a name are retried or cancelled at once'({
+  async 'failed jobs can be retried in bulk by parent, and cancelled in bulk by type'({
     holdfast,
     untilJob,
   }) {
@@ -461,7 +481,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     assert.deepEqual(ids, ['1099', ...range(1_099).slice(1), '0000']);
     await fails(holdfast.jobs.list({ after: 'nonsense' }), 'invalid-argument');
   },
-  async 'pages continue in order within every state'({ holdfast, changeRow }) {
+  async "jobs.list keeps each state's order across page boundaries"({ holdfast, changeRow }) {
     const ids = ['a', 'á', 'ｚ', '😀'];
     const states = ['failed', 'in-doubt', 'completed'] as const;
     for (const state of states) {
@@ -483,7 +503,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       ...ids.toReversed().map((id) => `completed ${id}`),
     ]);
   },
-  async 'lists and logs show no payloads, responses or parameters of queries'({ holdfast, own }) {
+  async "lists and logs don't reveal payloads, responses, or query parameters"({ holdfast, own }) {
     const error = Object.assign(new Error("insert into users values ('secret')"), {
       sql: '…',
       code: '23505',

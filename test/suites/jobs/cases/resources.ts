@@ -1,4 +1,7 @@
-/** Checks that jobs don't leave timers, connections, or rows behind, and don't open connections that they can't use. */
+/**
+ * Checks that jobs don't leave timers, connections, or rows behind, and don't open connections that
+ * they can't use.
+ */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { vi } from 'vitest';
@@ -11,7 +14,7 @@ export const RESOURCE_CASES: Case[] = cases([], {
     const replica = await open();
     const jobs = replica.holdfast.defineJob(JOB, fail, { backoff: '900ms' });
     await until('the worker', async () => (await holdfast.jobs.overview()).names.length > 0);
-    // From here on, no timer fires, so any that was set stays pending.
+    // Freezing the replica stops its timers from firing, so every timer that it sets stays pending.
     replica.freeze();
     await jobs.enqueue(undefined, { id: 'a' });
     await until('the error', async () => (await holdfast.jobs.get(JOB, 'a'))!.error);
@@ -24,7 +27,8 @@ export const RESOURCE_CASES: Case[] = cases([], {
     let arrival: Promise<unknown> | undefined;
     replica.intercept = (text, send) => {
       if (arrival || !text.includes('"kind":"put","table":"workers"')) return send();
-      // Another replica delivers the request, because closing can't recall one that has been sent.
+      // Send the request through another replica, because a real `close` can't take back a request
+      // that's already on the wire.
       arrival = renewal.wait().then(() => own.tables.send(JSON.parse(text)));
       return arrival;
     };

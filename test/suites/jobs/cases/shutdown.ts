@@ -9,7 +9,7 @@ import type { Replica } from '../replica.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, Stop, until } from '../scene.ts';
 
 export const SHUTDOWN_CASES: Case[] = cases([], {
-  async 'at a drain, a job hands over after its next commit, and no other job begins'({
+  async 'during a drain, a job is handed off after its next checkpoint and no new job starts'({
     holdfast,
     open,
     writing,
@@ -35,7 +35,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
       .enqueueAndWait(undefined, { id: 'a' });
     await expectRows('old 0', 'new 1');
   },
-  async 'a pending run settles only after the running call has saved its response, and no later call begins'({
+  async 'on shutdown, enqueueAndWait waits for the in-flight effect to be saved, and no new one starts'({
     holdfast,
     open,
     locks,
@@ -50,15 +50,15 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     for (const [way, close] of Object.entries(ways)) {
       const [old, stop] = [await open(way === 'client' ? { locks: lockClient } : {}), new Stop()];
       const calls: string[] = [];
-      // The work swallows errors, as a loop over customers may.
-      const work = async (_: undefined, job: Job<unknown>) => {
+      // This handler swallows errors, as a real loop over customers might.
+      const handler = async (_: undefined, job: Job<unknown>) => {
         for (const id of ['first', 'second'])
           await job
             .effect(`${way}/${id}`, () => stop.wait().then(() => calls.push(id)))
             .catch(nothing);
       };
       const run = fails(
-        old.holdfast.defineJob(way, work, { retries: 0 }).enqueueAndWait(undefined, { id: 'a' }),
+        old.holdfast.defineJob(way, handler, { retries: 0 }).enqueueAndWait(undefined, { id: 'a' }),
         'closed',
         'unknown',
       );
@@ -71,7 +71,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
         [['first'], 'completed'],
       );
       await closing;
-      await holdfast.defineJob(way, work).enqueueAndWait(undefined, { id: 'a' });
+      await holdfast.defineJob(way, handler).enqueueAndWait(undefined, { id: 'a' });
       assert.deepEqual(calls, ['first', 'second']);
     }
   },
@@ -98,10 +98,12 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await jobs.enqueue(undefined, { id: 'a' });
     await stop.reached;
     const closing = Promise.all([old, other].map((one) => one.holdfast.close({ drain: '1h' })));
-    // The guard with the job keeps serving calls, because they might come from its handler.
+    // The instance that's running the job keeps accepting calls, because they might come from the
+    // job's handler.
     assert.equal(await old.holdfast.effect('a', () => 'sent'), 'sent');
     assert.equal(await old.holdfast.defineJob('email').enqueueAndWait(), 'sent');
-    // The other guard's errors wait for the job, unless a caller's own timeout is shorter.
+    // The other instance rejects calls, but holds back its errors until the job finishes or the
+    // caller's own timeout expires.
     const brief = { waitTimeout: '100ms' } as const;
     await fails(other.holdfast.effect('b', fail, brief), 'deadline-exceeded');
     const rejected = fails(other.holdfast.effect('b', fail), 'closed');
@@ -109,7 +111,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await Promise.all([closing, rejected]);
     assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'completed');
   },
-  async 'stop hands over a job that would never end'({ holdfast, untilJob }) {
+  async 'stop hands off a job that would otherwise run forever'({ holdfast, untilJob }) {
     const jobs = holdfast.defineJob(
       JOB,
       async (_, job) => {
@@ -126,11 +128,11 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     const [old, stop] = [await open(), new Stop()];
     old.holdfast.effect('a', stop.wait).catch(nothing);
     await stop.reached;
-    // This is longer than a closing guard waits for the database.
+    // Six seconds is longer than `close` waits for the database.
     await Promise.all([old.holdfast.close(), sleep(6_000).then(stop.release)]);
     assert.equal((await holdfast.effects.get('a'))!.state, 'completed');
   },
-  async 'an effect that a drain refuses fails only after the running call has saved its response'({
+  async "an effect that's rejected during a drain only throws after in-flight effects are saved"({
     holdfast,
     open,
   }) {
@@ -143,7 +145,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     assert.equal((await holdfast.effects.get('a'))!.state, 'completed');
     await Promise.all([running, closing]);
   },
-  async 'an effect that a drain refuses waits for other calls only within its own limits'({
+  async "an effect that's rejected during a drain still honors its own waitTimeout and signal"({
     holdfast,
   }) {
     const stop = new Stop();
@@ -155,16 +157,16 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     stop.release();
     await Promise.all([running, closing]);
   },
-  async 'close hands over work that hangs or returns early, without counting it'({
+  async 'close hands off jobs that hang or return early, without counting a crash'({
     holdfast,
     open,
   }) {
     const old = await open();
     let begun = 0;
-    const work = (_: undefined, job: Job<unknown>) =>
+    const handler = (_: undefined, job: Job<unknown>) =>
       ++begun && (job.id === 'hangs' ? hang() : once(job.signal, 'abort').then(nothing));
     await old.holdfast
-      .defineJob(JOB, work, { retries: 0 })
+      .defineJob(JOB, handler, { retries: 0 })
       .enqueueMany(jobsFor(['hangs', 'returns']));
     await until('both attempts', () => begun === 2);
     await old.holdfast.close();
@@ -177,7 +179,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await fails(old.holdfast.effect('a', fail), 'closed');
     assert.throws(() => old.holdfast.defineJob('late', nothing), { code: 'closed' });
   },
-  async 'a job with atMostOnce works until the drain ends, and has failed after that'({
+  async "an atMostOnce job keeps running during a drain, and fails if it isn't done by the end"({
     open,
     untilJob,
   }) {

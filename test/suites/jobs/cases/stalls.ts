@@ -1,4 +1,4 @@
-/** Jobs that make no progress, and the effects that are or aren't tied to them. */
+/** Tests how stalled jobs are detected, and how effects affect their job's state. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fails, nothing, stayInside } from '../../database/scene.ts';
@@ -38,7 +38,9 @@ export const STALL_CASES: Case[] = [
       third.release();
       await untilJob('a', 'completed');
     },
-    async "a job isn't done while one of its effects is pending"({ holdfast }) {
+    async 'a job fails if its handler finishes or commits while an effect is still pending'({
+      holdfast,
+    }) {
       const calls: string[] = [];
       const jobs = holdfast.defineJob(
         JOB,
@@ -86,7 +88,7 @@ export const STALL_CASES: Case[] = [
       const { items } = await holdfast.jobs.list({ state: 'waiting' });
       assert.deepEqual([runs, items.map(({ attempts }) => attempts)], [1, [0, 0]]);
     },
-    async "a plain effect in a handler warns once, and its errors don't leave the job in doubt or cancelled"({
+    async 'holdfast.effect inside a handler logs one warning, and its errors simply fail the job'({
       holdfast,
       own,
       decide,
@@ -107,13 +109,15 @@ export const STALL_CASES: Case[] = [
       changeRow,
       untilJob,
     }) {
-      // Without `retryTransaction`, as with most ORMs, each conflict ends the attempt.
+      // With `retryTransaction` off, each conflict fails the attempt, as it does with most ORMs.
       const { holdfast, client } = await open({ retryTransaction: false });
-      // MySQL counts locks as well as changed rows, so the rival needs a wide margin to always win.
+      // MySQL picks a deadlock victim by counting locks and changed rows, so the rival transaction
+      // updates many more rows to be sure of winning.
       const [mine, ...theirs] = range(20).map((name) => namespace + name);
       await server.addCounters([mine!, ...theirs]);
       const rivals: Promise<unknown>[] = [];
-      // The job loses, because it's the first to wait (PostgreSQL), has changed fewer rows (MySQL), or writes last (MongoDB).
+      // Every database picks the job's transaction as the loser, because it's the first to wait
+      // (PostgreSQL), has changed fewer rows (MySQL), or writes last (MongoDB).
       const loseConflict = async (tx: unknown): Promise<void> => {
         await client.raise(tx, mine!);
         const resume = await stayInside((stay) =>

@@ -57,19 +57,22 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
       await fails(holdfast.effect(id, fail, { hadNoEffect }), 'in-doubt', 'unknown');
       assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
     }
-    // Advice to return true would lead to duplicate calls.
+    // The log has to advise returning false, because returning true would lead to duplicate calls.
     assert.equal(own.logs.filter((line) => /hadNoEffect.*return false/.test(line)).length, 2);
   },
-  async 'withLock and once reject with the very value that their callback threw'({ open, locks }) {
+  async 'withLock and withIdempotencyKey reject with the exact value that their callback threw'({
+    open,
+    locks,
+  }) {
     const { holdfast } = await open({ locks });
     for (const [id, create] of Object.entries(HOSTILE_VALUES)) {
       const value = create();
-      const work = (): never => {
+      const callback = (): never => {
         throw value;
       };
       for (const call of [
-        () => holdfast.withLock(id, work),
-        () => holdfast.withIdempotencyKey(id, work),
+        () => holdfast.withLock(id, callback),
+        () => holdfast.withIdempotencyKey(id, callback),
       ])
         assert.ok(await call().catch((thrown) => thrown === value), id);
     }

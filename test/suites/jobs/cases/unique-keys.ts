@@ -1,4 +1,4 @@
-/** At most one unfinished job has each `uniqueKey`. */
+/** Checks that at most one unfinished job has each `uniqueKey`. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
@@ -20,7 +20,10 @@ async function failInTurn({ holdfast, untilJob }: Scene, ids: string, options = 
 
 export const UNIQUE_KEY_CASES: Case[] = [
   ...cases([], {
-    async 'a duplicate gets the unfinished job, whatever its payload'({ holdfast, untilJob }) {
+    async 'enqueuing a duplicate unique key returns the unfinished job, even if the payload differs'({
+      holdfast,
+      untilJob,
+    }) {
       const running = new Stop();
       const jobs = holdfast.defineJob(JOB, (payload: number) => running.wait().then(() => payload));
       const { id } = await jobs.enqueue(1, UNIQUE);
@@ -32,13 +35,15 @@ export const UNIQUE_KEY_CASES: Case[] = [
       assert.equal(await jobs.enqueueAndWait(3, UNIQUE), 3);
     },
 
-    async 'enqueueAndWait waits for the job that has the key'({ holdfast }) {
+    async 'enqueueAndWait waits for the existing job that has the same unique key'({ holdfast }) {
       const jobs = holdfast.defineJob(JOB, (payload: number) => payload, { worker: false });
       await jobs.enqueue(1, UNIQUE);
       assert.equal(await jobs.enqueueAndWait(2, UNIQUE), 1);
     },
 
-    async 'every way of ending a job frees its key, but being in doubt does not'(scene) {
+    async "a job frees its unique key however it finishes, but keeps the key while it's in doubt"(
+      scene,
+    ) {
       const { holdfast, untilJob } = scene;
       const jobs = holdfast.defineJob(
         JOB,
@@ -64,7 +69,10 @@ export const UNIQUE_KEY_CASES: Case[] = [
       assert(!(await isFree('blocked')));
     },
 
-    async 'concurrent callers in two processes create one job'({ holdfast, open }) {
+    async 'concurrent callers in two processes create one job for a unique key'({
+      holdfast,
+      open,
+    }) {
       const handles = [holdfast, (await open()).holdfast].map((one) => one.defineJob<string>(JOB));
       const results = await Promise.all(
         range(60).map((payload, at) => handles[at % 2]!.enqueue(payload, UNIQUE)),
@@ -73,7 +81,7 @@ export const UNIQUE_KEY_CASES: Case[] = [
       assert.equal(new Set(results.map(({ id }) => id)).size, 1);
     },
 
-    async 'a list stores the first job for each key, and returns its ID for the others'({
+    async 'enqueueMany stores the first job for each unique key, and returns its ID for the duplicates'({
       holdfast,
     }) {
       const jobs = holdfast.defineJob(JOB);
@@ -85,7 +93,7 @@ export const UNIQUE_KEY_CASES: Case[] = [
       });
     },
 
-    async 'an invalid key is rejected before anything is stored'({ holdfast }) {
+    async 'an invalid unique key is rejected before anything is stored'({ holdfast }) {
       const jobs = holdfast.defineJob(JOB);
       for (const uniqueKey of ['', 'x'.repeat(513), 7 as never])
         await fails(jobs.enqueueMany([{ id: 'good' }, { uniqueKey }]), 'invalid-argument');
@@ -114,7 +122,7 @@ export const UNIQUE_KEY_CASES: Case[] = [
       await expectRows('committed');
     },
 
-    async 'a job can hand its key to its successor as it completes or fails'({
+    async 'a job can hand its unique key to a successor as it completes or fails'({
       holdfast,
       untilJob,
     }) {
@@ -130,7 +138,9 @@ export const UNIQUE_KEY_CASES: Case[] = [
       await untilJob('c', 'completed');
     },
 
-    async 'a retry takes the key back, or throws conflict if another job has it'(scene) {
+    async 'retrying a job reclaims its unique key, or throws conflict if another job has the key'(
+      scene,
+    ) {
       const { holdfast } = scene;
       await failInTurn(scene, 'ab');
       await holdfast.jobs.retry(JOB, 'a');
@@ -138,7 +148,9 @@ export const UNIQUE_KEY_CASES: Case[] = [
       assert.equal((await holdfast.defineJob(JOB).enqueue(undefined, UNIQUE)).id, 'a');
     },
 
-    async 'a retry throws conflict if another job takes the key right before its write'(scene) {
+    async 'retrying a job throws conflict if another job takes its unique key at the last moment'(
+      scene,
+    ) {
       await failInTurn(scene, 'a');
       const other = (await scene.open()).holdfast.defineJob(JOB);
       void scene.own.once(/"set":.*"unique_hash":"/, (send) =>
@@ -148,7 +160,9 @@ export const UNIQUE_KEY_CASES: Case[] = [
       await scene.untilJob('a', 'failed');
     },
 
-    async 'retryFailed retries the newest job for each key, and counts the others'(scene) {
+    async 'retryFailed retries the newest job for each unique key, and counts the others as skipped'(
+      scene,
+    ) {
       await failInTurn(scene, 'abc');
       const skipped = { orderingKey: 0, atMostOnce: 0, uniqueKey: 2 };
       assert.deepEqual(await scene.holdfast.jobs.retryFailed({ name: JOB }), {
@@ -184,7 +198,7 @@ export const UNIQUE_KEY_CASES: Case[] = [
     },
 
     async 'enqueue recognizes its own unique job after a lost response'({ holdfast, own }) {
-      const lost = own.loseAnswer(/"insert"/);
+      const lost = own.loseResponse(/"insert"/);
       assert((await holdfast.defineJob(JOB).enqueue(undefined, UNIQUE)).created);
       await lost;
     },
@@ -219,7 +233,9 @@ export const UNIQUE_KEY_CASES: Case[] = [
       });
     },
 
-    async 'two transactions that wait for a key both commit after its owner rolls back'(scene) {
+    async "two transactions that wait for a unique key both commit after the key's owner rolls back"(
+      scene,
+    ) {
       const { client } = scene.own;
       const jobs = scene.holdfast.defineJob(JOB);
       const enqueue = (tx: unknown) => jobs.enqueue(undefined, { ...UNIQUE, tx });
@@ -236,7 +252,9 @@ export const UNIQUE_KEY_CASES: Case[] = [
       assert.equal((await scene.holdfast.jobs.list()).items.length, 1);
     },
 
-    async "a duplicate that's newer than the transaction's snapshot doesn't abort it"(scene) {
+    async "a duplicate unique key that's newer than a transaction's snapshot doesn't abort the transaction"(
+      scene,
+    ) {
       const { holdfast, own, server } = scene;
       const jobs = holdfast.defineJob(JOB);
       let runs = 0;

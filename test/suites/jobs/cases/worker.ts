@@ -10,7 +10,10 @@ import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
-/** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
+/**
+ * A short TTL for the cases that have to wait for several TTLs. `prove jobs` covers the same
+ * situations with the default.
+ */
 const SHORT = { ttl: 4_000 } as const;
 /** With this TTL, the lease only ages when a case moves the clock. */
 const LONG = { ttl: 600_000 } as const;
@@ -18,24 +21,27 @@ const RENEWAL = /"kind":"update","table":"workers"/;
 
 export const WORKER_CASES: Case[] = [
   ...cases([], {
-    async 'an outage ends the attempts, and counts against no job'({ open, untilJob }) {
+    async 'a database outage aborts running attempts without counting as a crash or a failure'({
+      open,
+      untilJob,
+    }) {
       const [first, second] = [await open(), await open()];
       const signals: AbortSignal[] = [];
-      const work = (_: undefined, job: Job<unknown>) =>
+      const handler = (_: undefined, job: Job<unknown>) =>
         job.attempt === 1 && signals.push(job.signal) && hang();
-      await first.holdfast.defineJob(JOB, work, { retries: 0 }).enqueue(undefined, { id: 'a' });
+      await first.holdfast.defineJob(JOB, handler, { retries: 0 }).enqueue(undefined, { id: 'a' });
       await until('the attempt', () => signals.length === 1);
-      second.holdfast.defineJob(JOB, work, { retries: 0 });
-      const [healFirst, healSecond] = [first.refuse(), second.refuse()];
+      second.holdfast.defineJob(JOB, handler, { retries: 0 });
+      const [healFirst, healSecond] = [first.failRequests(), second.failRequests()];
       await sleep(TTL_MS_DEFAULT * 1.25);
       assert.equal(signals[0]!.reason?.code, 'session-lost');
-      // The other worker is back first, and finds the lease expired.
+      // The second worker reconnects first, and finds that the first worker's lease has expired.
       healSecond();
       for (const _ of range(2)) await second.once(/"groupBy":\["worker"\]/, (send) => send());
       healFirst();
       assert.equal((await untilJob('a', 'completed')).crashes, 0);
     },
-    async 'a job that kills its workers fails alone, and keeps its last error'({
+    async 'a job that keeps crashing its workers fails with its last error, and other jobs complete'({
       holdfast,
       open,
       loseWorker,
@@ -64,7 +70,7 @@ export const WORKER_CASES: Case[] = [
       assert.deepEqual([error, crashes], ['Error: bad line', 5]);
       for (const id of ['a', 'z']) await untilJob(id, 'completed');
     },
-    async 'a job that awaits another one finishes, although both have crashed twice'({
+    async 'a job that waits for another job finishes, even if both have already crashed twice'({
       own,
       open,
       changeRow,
@@ -87,7 +93,7 @@ export const WORKER_CASES: Case[] = [
         'completed',
       );
     },
-    async 'a crash uses up no retry, but atMostOnce forbids a second attempt'({
+    async "a crash doesn't use up a retry, but an atMostOnce job doesn't get a second attempt"({
       holdfast,
       open,
       loseWorker,
@@ -116,7 +122,7 @@ export const WORKER_CASES: Case[] = [
       await holdfast.jobs.retry(JOB, 'once', { force: true });
       await untilJob('once', 'completed');
     },
-    async 'each failed attempt is logged as an error, and progress renews the retries'({
+    async 'each failed attempt is logged as an error, and a new checkpoint resets the retry count'({
       holdfast,
       own,
     }) {
@@ -131,13 +137,17 @@ export const WORKER_CASES: Case[] = [
         .map((text) => text.split(' ')[1]);
       assert.deepEqual(logged, ['1', '2', '3', '4']);
     },
-    async 'a worker runs the jobs whose taking was not confirmed'({ holdfast, own, untilJob }) {
+    async "a worker runs the jobs that it claimed even if the claim's response was lost"({
+      holdfast,
+      own,
+      untilJob,
+    }) {
       await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
-      const lost = own.loseAnswer(TAKE);
+      const lost = own.loseResponse(TAKE);
       holdfast.defineJob(JOB, nothing, { atMostOnce: true });
       await Promise.all([lost, untilJob('a', 'completed')]);
     },
-    async 'a live worker gives up a row for which it has no attempt'({
+    async "a worker requeues a job that's marked as running on it but has no attempt in progress"({
       holdfast,
       changeRow,
       untilJob,
@@ -146,7 +156,10 @@ export const WORKER_CASES: Case[] = [
       await changeRow('a', { state: 'running' });
       assert.equal((await untilJob('a', 'completed')).attempts, 2);
     },
-    async 'three workers run each job once, and keep to their concurrency'({ holdfast, open }) {
+    async 'three workers run each job once without exceeding their concurrency'({
+      holdfast,
+      open,
+    }) {
       const ran: string[] = [];
       let most = 0;
       await holdfast.defineJob(JOB).enqueueMany(jobsFor(range(90)));
@@ -167,7 +180,7 @@ export const WORKER_CASES: Case[] = [
       await until('all jobs', () => ran.length >= 90);
       assert.deepEqual([ran.sort(), most], [range(90), 3]);
     },
-    async 'an old release does not take its pattern back while a process of the new one lives'({
+    async "an old release doesn't restore its cron pattern while the new release is still running"({
       own,
       open,
     }) {
@@ -186,7 +199,11 @@ export const WORKER_CASES: Case[] = [
       await newest.holdfast.close();
       assert.equal((await untilRedefined(row)).cron, '0 0 2 1 *');
     },
-    async 'a long backlog of one name hides no other'({ holdfast, open, untilJob }) {
+    async "a long backlog of one job type doesn't block other job types"({
+      holdfast,
+      open,
+      untilJob,
+    }) {
       await holdfast.defineJob('a backlog').enqueueMany(jobsFor(range(200)));
       await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
       const worker = await open();
@@ -194,7 +211,11 @@ export const WORKER_CASES: Case[] = [
       worker.holdfast.defineJob(JOB, nothing);
       await untilJob('a', 'completed');
     },
-    async 'a process whose clock is wrong uses that of the database'({ holdfast, open, untilJob }) {
+    async "processes with skewed clocks use the database's clock instead"({
+      holdfast,
+      open,
+      untilJob,
+    }) {
       const [ahead, behind] = [
         await open({ skewMs: 3_600_000 }),
         await open({ skewMs: -3_600_000 }),
@@ -263,8 +284,9 @@ export const WORKER_CASES: Case[] = [
         .defineJob(JOB, handler, { retries: 0 })
         .enqueue(undefined, { id: 'a' });
       await stop.reached;
-      const endOutage = replica.refuse();
-      // The worker checks its lease 20 times per TTL, and the lease is valid for 18 of those periods.
+      const endOutage = replica.failRequests();
+      // The worker checks its lease 20 times per TTL, and the lease is valid for 18 of those
+      // periods.
       const periodMs = LONG.ttl / 20;
       for (let period = 0; period < 17; period++) replica.advance(periodMs);
       await setImmediate();
@@ -276,7 +298,7 @@ export const WORKER_CASES: Case[] = [
       endOutage();
       await untilJob('a', 'completed');
     },
-    async 'an idle guard without jobs sends nothing'({ holdfast, own }) {
+    async "an idle process that isn't a worker doesn't send any queries"({ holdfast, own }) {
       await holdfast
         .defineJob(JOB, nothing, { worker: false })
         .enqueueAndWait(undefined, { id: 'a' });
@@ -286,7 +308,7 @@ export const WORKER_CASES: Case[] = [
         return send();
       };
       await sleep(4_000);
-      // The call itself may have started a sweep.
+      // Ignore the pruning queries, which `enqueueAndWait` may have triggered.
       assert.deepEqual(
         sent.filter((text) => !text.includes('"expires_at":{"atMost"')),
         [],
@@ -314,8 +336,8 @@ export const WORKER_CASES: Case[] = [
       namespace,
     }) {
       let runs = 0;
-      const work = async (tx: unknown) => ++runs === 1 && (await own.client.cut(tx, namespace));
-      const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(1, work), {
+      const callback = async (tx: unknown) => ++runs === 1 && (await own.client.cut(tx, namespace));
+      const jobs = holdfast.defineJob(JOB, (_, job) => job.saveCheckpoint(1, callback), {
         atMostOnce: true,
         initialCheckpoint: 0,
       });
