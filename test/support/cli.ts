@@ -5,14 +5,14 @@ import { once } from 'node:events';
 import { bundled } from '../../scripts/bundled.ts';
 
 const ROOT = new URL('../..', import.meta.url).pathname;
-/** The program, bundled as in the package. */
+/** The path of the CLI, bundled the same way as in the published package. */
 export const MAIN: string = bundled('packages/holdfast/src/cli/main.ts');
 
 export interface Run {
   readonly child: ChildProcess;
-  /** Its standard error so far. */
+  /** Returns what the process has written to standard error so far. */
   stderr(): string;
-  /** Resolves with its exit code, or null after a signal. */
+  /** Resolves with the exit code, or with null if a signal killed the process. */
   readonly ended: Promise<number | null>;
 }
 

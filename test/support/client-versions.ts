@@ -22,7 +22,10 @@ export function readTestedClients(): TestedClient[] {
   );
 }
 
-/** Returns the entries of `package.json` that install a package, also under an alias, with the oldest version first. */
+/**
+ * Returns the entries of `package.json` that install a package, also under an alias, with the
+ * oldest version first.
+ */
 export function findPins(name: string): { readonly alias: string; readonly version: string }[] {
   const { devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
   return Object.entries<string>(devDependencies)

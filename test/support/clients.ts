@@ -14,13 +14,15 @@ import { advanceManualClock } from '../suites/primitives/manual-time.ts';
 import { trackSettlement } from '../suites/primitives/world.ts';
 
 export const TTL_MS = 10_000;
-/** The caller hears nothing, not even an error. */
+/** Faults where the caller never gets a response, or even an error. */
 export const NEVER_ARRIVES = delay(1e9);
 export const NEVER_ANSWERED = delayResponse(1e9);
 
 type Take = (locks: LockClient, options?: AcquireOptions) => Promise<Grant>;
 
-/** Each takes the name `a`, so that a second call waits. */
+/**
+ * One way to acquire each kind of lock. They all use the name `a`, so a second call has to wait.
+ */
 export const LOCKS: [string, Take][] = [
   ['a lock', (locks, options) => locks.acquire('a', options)],
   ['several locks', (locks, options) => locks.acquire(['a', 'b'], options)],
@@ -37,11 +39,14 @@ export const GRANTS: [string, Take][] = [
 ];
 
 interface Options extends LockClientOptions {
-  /** No session expires at the backend, as after its restart. */
+  /** Stops the backend's clock so that it never expires a session, as if it had just restarted. */
   readonly isBackendTimeStopped?: boolean;
 }
 
-/** `locks` reaches the backend through `link`, and has an open session. `other` reaches it directly. */
+/**
+ * Creates two clients. `locks` has an open session and connects through `link`, where you can
+ * inject faults. `other` connects to the backend directly.
+ */
 export async function setUp({ isBackendTimeStopped, ...options }: Options = {}) {
   const clock = new ManualClock();
   const random = seededRandom(1);
@@ -59,15 +64,15 @@ export async function setUp({ isBackendTimeStopped, ...options }: Options = {}) 
     for (let turns = 0; turns < 3; turns++) await nextTurn();
   };
   const pass = (ms = 0): Promise<void> => advanceManualClock(clock)(ms, settle, () => true);
-  /** Lets time pass until `work` settles, which must happen within `ms`. */
-  const finish = async <T>(work: Promise<T>, ms = 6 * TTL_MS): Promise<T> => {
-    const call = trackSettlement(work);
+  /** Advances time until a promise settles, and fails if that takes longer than `ms`. */
+  const finish = async <T>(promise: Promise<T>, ms = 6 * TTL_MS): Promise<T> => {
+    const call = trackSettlement(promise);
     const untilMs = clock.now() + ms;
     await pass();
     while (!call.settled && clock.now() < untilMs)
       await pass(Math.min(clock.nextAlarmAt() ?? untilMs, untilMs) - clock.now());
     expect(call.settled, `the call ends within ${ms} ms`).toBe(true);
-    return await work;
+    return await promise;
   };
   const queues = async () => (await backend.queues({ prefix: '', limit: 1_000 })).items;
   onTestFinished(() =>

@@ -24,7 +24,10 @@ export function failed(code: number, text: string): Output {
   return { code, out: '', said: expect.stringContaining(text) };
 }
 
-/** Reports a `HoldfastError` as `main.ts` does. Only one command can run at a time. */
+/**
+ * Runs a command and captures its output, reporting a `HoldfastError` the way `main.ts` does. Only
+ * one command can run at a time.
+ */
 export async function runCommand(
   command: Pick<Command, 'run'>,
   args: readonly string[],
@@ -61,7 +64,7 @@ export async function runCommand(
     };
   } finally {
     restore();
-    // A command expects its process to end, and so leaves its signal handlers.
+    // Commands don't remove their signal handlers, because they expect the process to exit.
     for (const added of process.listeners('SIGTERM').filter((one) => !listeners.includes(one))) {
       process.off('SIGTERM', added).off('SIGINT', added);
     }
@@ -82,7 +85,8 @@ export async function openTestStore(url: string = temporaryDirectory()): Promise
     onTestFinished(() => client.close());
     return client;
   };
-  // The first client owns a directory, so commands don't have to load the store each time.
+  // Connect a client first so that it owns the directory. Otherwise, every command would have to
+  // load the store.
   await connectAs('owner');
   return {
     url,

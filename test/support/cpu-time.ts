@@ -1,13 +1,13 @@
 /** Measures CPU time, for tests that check that hostile input can't make an algorithm slow. */
 
 /**
- * The processor time of `work`, which depends little on the load of the machine. It is the shortest of three runs, which
- * leaves out compilation, and collecting the garbage of earlier tests.
+ * Measures a function's CPU time, which barely depends on the machine's load. Returns the fastest
+ * of three runs, to exclude JIT compilation and garbage collection left over from earlier tests.
  */
-export function measureCpuMs(work: () => void): number {
+export function measureCpuMs(callback: () => void): number {
   const measure = (): number => {
     const before = process.cpuUsage();
-    work();
+    callback();
     return process.cpuUsage(before).user / 1_000;
   };
   return Math.min(measure(), measure(), measure());

@@ -49,7 +49,7 @@ export async function put(
   return result!;
 }
 
-/** The version of each record. */
+/** Returns the version of each record, by key. */
 export async function versions(backend: Backend): Promise<Map<string, number>> {
   const { items } = await backend.records({ prefix: '', limit: Number.POSITIVE_INFINITY });
   return new Map(items.map(({ key, version }) => [key, version]));

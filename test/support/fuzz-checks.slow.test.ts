@@ -8,7 +8,7 @@ import { expect, test } from 'vitest';
 import { bundled } from '../../scripts/bundled.ts';
 import { heartbeat, runChecked } from './fuzz-checks.ts';
 
-test('a small leak for every input is detected', async () => {
+test('detects a small memory leak on every input', async () => {
   const kept: Uint8Array[] = [];
   const inputs = (keep: boolean): void => {
     for (let seed = 0; seed < 70_000; seed++) {
@@ -36,7 +36,7 @@ test.each([
   'for (;;);',
   'for (;;) await undefined;',
   'await new Promise(() => setInterval(() => {}, 9));',
-])('an input that hangs is reported with its seed and ends the run: %s', (hang) => {
+])('prints the seed and kills the process if an input hangs in: %s', (hang) => {
   const source = `
       import { heartbeat, runChecked } from '${bundled('test/support/fuzz-checks.ts')}';
       await runChecked('planted', () => {}, async () => {

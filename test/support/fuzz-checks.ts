@@ -12,25 +12,33 @@ import { Worker } from 'node:worker_threads';
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 
 /**
- * The permitted growth of the heap after a full collection. A leak of a few bytes for each input
- * soon exceeds it.
+ * How much the heap may have grown after a full garbage collection. Even a small leak on every
+ * input soon exceeds this.
  */
 const RETAINED_BYTES_MAX: number = 16 * 2 ** 20;
-/** The permitted growth of the process, garbage included. */
+/** How much the process's memory may grow, including uncollected garbage. */
 const GROWN_BYTES_MAX: number = 256 * 2 ** 20;
-/** Longer than any input takes, even on a busy machine. */
+/**
+ * How long an input may run before it counts as a hang. No input takes this long, even on a busy
+ * machine.
+ */
 const STALL_MS = 60_000;
 
-/** The number of started inputs, and the seed of the last one. */
+/**
+ * Shared with the monitor thread: the number of inputs started so far, and the latest input's seed.
+ */
 const beats = new Int32Array(new SharedArrayBuffer(8));
 
-/** Reports the next input. Every fuzzer calls this before each one. */
+/** Tells the monitor thread that a new input is starting. Call it before every input. */
 export function heartbeat(seed: number): void {
   beats[1] = seed;
   Atomics.add(beats, 0, 1);
 }
 
-/** Returns the target with the given name, or all without a name. Throws for an unknown name. */
+/**
+ * Returns the target with the given name, or all targets if no name is given. Throws if the name is
+ * unknown.
+ */
 export function selectTargets<T extends { readonly name: string }>(
   all: readonly T[],
   name: string | true | undefined,
@@ -50,13 +58,13 @@ export interface Checked<T> {
 }
 
 /**
- * Runs `warmUp`, which makes one-time allocations, and then measures `work`. A hang kills the
- * process.
+ * Runs a fuzzer and measures its memory growth. `warmUp` runs first, so that one-time allocations
+ * aren't counted. A hang kills the process.
  */
 export async function runChecked<T>(
   name: string,
   warmUp: () => unknown,
-  work: () => T | Promise<T>,
+  callback: () => T | Promise<T>,
   stallMs: number = STALL_MS,
 ): Promise<Checked<T>> {
   const stop = startMonitor(name, stallMs);
@@ -64,7 +72,7 @@ export async function runChecked<T>(
     await warmUp();
     const before = retained();
     const rss = memoryUsage.rss();
-    const result = await work();
+    const result = await callback();
     const grownBytes = memoryUsage.rss() - rss;
     const retainedBytes = retained() - before;
     const leaksMemory = retainedBytes > RETAINED_BYTES_MAX || grownBytes > GROWN_BYTES_MAX;
@@ -89,7 +97,10 @@ function retained(): number {
   return heapUsed + external;
 }
 
-/** Plain JavaScript, because a worker does not inherit the TypeScript loader. */
+/**
+ * The monitor thread's source. It's plain JavaScript, because a worker doesn't inherit the
+ * TypeScript loader.
+ */
 const MONITOR = `
   const { workerData: { beats, name, stallMs } } = require('node:worker_threads');
   const { writeSync } = require('node:fs');

@@ -8,12 +8,13 @@ setFlagsFromString('--expose-gc');
 const collect = runInNewContext('gc') as () => void;
 
 /**
- * Collects garbage until all objects are gone. One collection is not enough: while V8 optimizes a closure on another
- * thread, it keeps the variables of that closure alive.
+ * Collects garbage until all the objects are gone. One collection isn't enough, because V8 keeps a
+ * closure's variables alive while it optimizes that closure on another thread.
  */
 export function untilCollected(objects: readonly WeakRef<object>[], what: string): Promise<void> {
   return eventually(async () => {
-    // A WeakRef keeps its object until the end of the task that has made or read it.
+    // Wait for a new task, because a WeakRef keeps its target alive until the end of the task that
+    // created or read it.
     await pause(0);
     collect();
     return objects.every((object) => !object.deref());

@@ -4,7 +4,10 @@ import {
 } from '../../packages/holdfast/src/database/postgres/sql/schema.ts';
 import { withRetriesSql } from '../../packages/holdfast/src/postgres/steps.ts';
 
-/** The guard's half of what `holdfast sql` prints, for tests that have their lock backend elsewhere. */
+/**
+ * Returns only the guard's part of the SQL that `holdfast sql` prints, for tests that keep their
+ * locks in another backend.
+ */
 export function installSql(roles: Roles = {}): string {
   return withRetriesSql(tryInstallSql(roles));
 }

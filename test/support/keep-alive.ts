@@ -2,8 +2,9 @@
 import { readFileSync } from 'node:fs';
 
 /**
- * In how many milliseconds the system will check that the other side of the connection to this port of 127.0.0.1 still exists. 0 if
- * it will not, or has sent data that is not confirmed yet. The columns are described in proc(5).
+ * Returns the milliseconds until the next TCP keepalive probe on the connection to this port of
+ * 127.0.0.1. Returns 0 if no probe is scheduled, or if the connection has unacknowledged data. See
+ * proc(5) for the column layout.
  */
 export function keepAliveMs(port: number): number {
   const address = `0100007F:${port.toString(16).toUpperCase().padStart(4, '0')}`;

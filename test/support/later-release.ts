@@ -1,6 +1,7 @@
 /**
- * Turns a process into a later release, by adding steps to the PostgreSQL schemas of the lock backend and the guard. Load it
- * with `--import`, before the library reads its steps, and name the release in the RELEASE environment variable.
+ * Makes a process act like a later release by adding migrations to the PostgreSQL schemas of the
+ * lock backend and the guard. Load it with `--import` so that it runs before the library reads its
+ * migrations, and choose the release with the RELEASE environment variable.
  */
 
 import { SOURCES as BACKEND } from '../../packages/holdfast/src/backend/postgres/sql/gen/sources.ts';
@@ -8,7 +9,10 @@ import { SOURCES as GUARD } from '../../packages/holdfast/src/database/postgres/
 
 export type Release = 'present' | 'compatible' | 'breaking' | 'unmarked';
 
-/** New columns in the busiest tables, a new function, and new bodies for functions that every lock uses. */
+/**
+ * Compatible migrations, which add columns to the busiest tables, add a function, and replace
+ * functions that every lock uses.
+ */
 export const COMPATIBLE = {
   backend: `alter table holdfast.session add column region text;
     alter table holdfast.lock_request add column priority integer not null default 0;
@@ -23,7 +27,10 @@ export const COMPATIBLE = {
     end $$;`,
 };
 
-/** Tokens get a larger unit. Only a release that knows this could convert the tokens that it has handed out. */
+/**
+ * Incompatible migrations, which change the unit of tokens. An older release can't convert the
+ * tokens that it has already issued.
+ */
 const INCOMPATIBLE = {
   backend: `lock table holdfast.meta;
     create or replace function holdfast.clock_token() returns bigint language sql as $$

@@ -4,7 +4,10 @@ import type { Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Context } from '../../scripts/experiment.ts';
 
-/** Returns the URL of the server. Adds a function to `closing` that ends the server and its connections. */
+/**
+ * Starts the server and returns its URL. Adds a function to `closing` that closes the server and
+ * its connections.
+ */
 export async function listening(
   server: Server,
   closing: (() => unknown)[],
@@ -24,7 +27,7 @@ export async function listening(
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-/** Returns the URL of the server. It closes at the end of the experiment. */
+/** Starts the server and returns its URL. The server is closed when the proof finishes. */
 export async function listen({ cleanup }: Context, server: Server): Promise<string> {
   const closing: (() => unknown)[] = [];
   const url = await listening(server, closing);

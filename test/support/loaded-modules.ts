@@ -1,3 +1,5 @@
+/** Lists the modules that a program loads, for tests that check lazy loading. */
+
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,7 +9,10 @@ import { temporaryDirectory } from './directory.ts';
 
 const SOURCES = new URL('../../packages/holdfast/src/', import.meta.url).href;
 
-/** The modules that a program loads in which two clients take a lock. Ours are relative to `src/`. */
+/**
+ * Returns the modules that get loaded when two clients take a lock. Holdfast's own paths are
+ * relative to `src/`.
+ */
 export function listLoadedModules(target: string): Promise<string[]> {
   return listModulesOf(`
     const { connect } = await import('${SOURCES}index.ts');
@@ -16,7 +21,10 @@ export function listLoadedModules(target: string): Promise<string[]> {
     for (const locks of clients) await locks.close();`);
 }
 
-/** Runs a program in a new process, and returns the modules that it loaded. Ours are relative to `src/`. */
+/**
+ * Runs a program in a new process, and returns the modules that it loaded. Holdfast's own paths are
+ * relative to `src/`.
+ */
 export async function listModulesOf(program: string): Promise<string[]> {
   const coverage = temporaryDirectory();
   // The coverage report lists every module that has run.

@@ -29,7 +29,7 @@ export const SMALL_SEGMENT_BYTES = 108_544;
 
 export class LocksWriter {
   readonly owner: Membership;
-  /** The sessions without a batch in flight, with their next number. */
+  /** The sessions that have no batch in flight, each with its next batch number. */
   readonly #idle: { readonly session: SessionId; readonly number: number }[] = [];
 
   static async open(path: string, options: WriterOptions = {}): Promise<LocksWriter> {
@@ -41,7 +41,9 @@ export class LocksWriter {
     this.owner = owner;
   }
 
-  /** Returns the record's version, or throws if the write is rejected. `null` deletes the record. */
+  /**
+   * Returns the record's version, or throws if the write is rejected. `null` deletes the record.
+   */
   async write(key: string, value: string | null = ''): Promise<number> {
     const { session, number } = this.#idle.pop() ?? {
       session: (await this.owner.call('open', SESSION)).id,
@@ -55,11 +57,14 @@ export class LocksWriter {
     const [result] = await this.owner.call('apply', { session, number, operations });
     this.#idle.push({ session, number: number + 1 });
     if (result?.type === 'rejected') throw new HoldfastError(result.code, result.message);
-    if (result?.type !== 'written') throw new Error(`a write was answered with ${result?.type}`);
+    if (result?.type !== 'written') throw new Error(`A write returned ${result?.type}`);
     return result.version;
   }
 
-  /** The versions of the records, by the number after the prefix. */
+  /**
+   * Returns the versions of the records under `prefix`, keyed by the number that follows the
+   * prefix.
+   */
   async versions(prefix: string): Promise<Map<number, number>> {
     const { items } = await this.owner.call('records', { prefix, limit: Number.POSITIVE_INFINITY });
     return new Map(items.map(({ key, version }) => [Number(key.slice(prefix.length)), version]));

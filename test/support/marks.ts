@@ -2,7 +2,9 @@
 import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
 
-/** Presents the lowest token for lock `r`, and returns the high-water mark that rejects it, or 0. */
+/**
+ * Presents the lowest token for lock `r`, and returns the high-water mark that rejects it, or 0.
+ */
 export async function markOf(
   show: (grant: GrantData) => Promise<unknown>,
   more: Partial<GrantData> = {},

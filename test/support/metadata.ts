@@ -44,7 +44,7 @@ export interface Attempt {
   readonly state: State;
   readonly commit: Commit;
   readonly writer: Writer;
-  /** What the sequencer applies. By default, what the commit says. */
+  /** The updates that the sequencer actually applies. Defaults to the ones in the commit. */
   readonly updates?: readonly Update[];
 }
 

@@ -6,10 +6,12 @@ import { mkdirSync } from 'node:fs';
 import { ProcessLock } from '../../packages/holdfast/src/base/node/process-lock.ts';
 
 const DIRECTORY = new URL('../../.cache/network-lock', import.meta.url).pathname;
-/** The longest time for which another file of tests may keep the lock. */
+/** The longest that another test file may hold the lock. */
 export const NETWORK_LOCK_MS = 600_000;
 
-/** For `beforeAll`. Resolves with the function that releases the lock. */
+/**
+ * Acquires the network lock, and resolves with a function that releases it. Pass it to `beforeAll`.
+ */
 export async function lockNetwork(): Promise<() => Promise<void>> {
   mkdirSync(DIRECTORY, { recursive: true });
   const lock = new ProcessLock(DIRECTORY);

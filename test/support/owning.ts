@@ -1,6 +1,9 @@
 import type { OwnerCheck } from '../../packages/holdfast/src/storage/file/owner.ts';
 
-/** For tests of single files of a store, in which no other process takes over. */
+/**
+ * Returns an ownership check that always passes, for testing a store's files when no other process
+ * can take over.
+ */
 export function owning(term: number): OwnerCheck {
   return { term, ensureOwned: () => {} };
 }

@@ -27,7 +27,7 @@ export const ROUTES: readonly ('direct' | 'pooled')[] = hasPooler
   ? ['direct', 'pooled']
   : ['direct'];
 
-/** Starts a server for the tests of the enclosing suite, and a pooler if `hasPooler`. */
+/** Starts PostgreSQL for the enclosing suite, plus PgBouncer if it's installed. */
 export function usePostgres() {
   const servers = {} as { direct: Postgres; pooled: PgBouncer };
   beforeAll(async () => {
@@ -56,7 +56,10 @@ export async function startClient(
   return client;
 }
 
-/** A pool that lists the queries of all connections that are made like its own. */
+/**
+ * Creates a pool that records its queries, including those on extra connections that are opened
+ * with its settings.
+ */
 export function countingPool(connectionString: string) {
   const queries: string[] = [];
   const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
@@ -75,15 +78,15 @@ export function countingPool(connectionString: string) {
 export async function openSession(backend: Backend, ttlMs = 60_000) {
   const by = { holder: 'test', host: 'here', pid: 1 };
   const { id } = await backend.open({ ttlMs, life: 'ttl', by, namespace: '' });
-  let answered = 0;
+  let lastNumber = 0;
   const apply = async (...operations: Operation[]) => {
-    const results = await backend.apply({ session: id, number: answered + 1, operations });
-    answered++;
+    const results = await backend.apply({ session: id, number: lastNumber + 1, operations });
+    lastNumber++;
     return results;
   };
   /** Resends the last batch, as a client would after a lost response. */
   const repeat = (...operations: Operation[]) =>
-    backend.apply({ session: id, number: answered, operations });
+    backend.apply({ session: id, number: lastNumber, operations });
   return { id, apply, repeat };
 }
 
@@ -91,7 +94,7 @@ export function lockRequest(id: number, name: string, more?: Partial<RequestOper
   return { type: 'request', id, names: [name], mode: 'exclusive', wait: true, ...more };
 }
 
-/** A connection that ends with the test. */
+/** Opens a connection that's closed when the test finishes. */
 export async function connectPg(url: string): Promise<pg.Client> {
   const client = new pg.Client(url).on('error', () => {});
   await client.connect();

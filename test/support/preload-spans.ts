@@ -1,4 +1,7 @@
-/** For `node --import`: an OpenTelemetry SDK that writes the name of every span to standard error. */
+/**
+ * Registers an OpenTelemetry SDK that writes each span's name to standard error. Load it with `node
+ * --import`.
+ */
 import { trace } from '@opentelemetry/api';
 import { SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 

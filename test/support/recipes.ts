@@ -64,7 +64,7 @@ export async function transact(
   }
 }
 
-/** `rows` is a table, optionally followed by a `where` clause. */
+/** Counts rows. `rows` is a table name, optionally followed by a `where` clause. */
 export async function count({ pool }: Recipe, rows: string): Promise<number> {
   return Number((await pool.query(`select count(*) from ${rows}`)).rows[0].count);
 }

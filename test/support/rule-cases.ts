@@ -10,15 +10,18 @@ export interface RuleStep {
   readonly expected: 'admitted' | 'stale-token' | 'token-too-old';
 }
 
-/** Steps on one lock that has no mark at first. */
+/** A sequence of steps on one lock, which starts out without a high-water mark. */
 export interface RuleCase {
   readonly name: string;
-  /** The highest token of the marks that the guard has forgotten. */
+  /** The highest token among the high-water marks that the guard has pruned. */
   readonly floor?: number;
   readonly steps: readonly RuleStep[];
 }
 
-/** The grant of a step. It is of a read-write lock, so that readers and writers share the mark. */
+/**
+ * Builds the grant for a step. It's for a read-write lock, so that readers and writers share a
+ * high-water mark.
+ */
 export function grantOfStep(lock: string, { access, token, session }: RuleStep): GrantData {
   const mode = access === 'read' ? 'read' : 'write';
   return { lock, kind: 'read-write-lock', mode, token, sessionId: session };
@@ -38,17 +41,17 @@ const [write, useOnce, fence, read] = [
   step('fence'),
   step('read'),
 ];
-const stale = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'stale-token' });
-const tooOld = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'token-too-old' });
+const stale = (given: RuleStep): RuleStep => ({ ...given, expected: 'stale-token' });
+const tooOld = (given: RuleStep): RuleStep => ({ ...given, expected: 'token-too-old' });
 const [a, b] = [{ session: 'a' }, { session: 'b' }];
 
 export const RULE_CASES: readonly RuleCase[] = [
   {
-    name: 'a holder writes until a newer one has',
+    name: 'a holder can write until a newer holder has written',
     steps: [write(5), write(5), write(6), stale(write(5))],
   },
   {
-    name: 'a refusal leaves the mark',
+    name: "a rejected token doesn't lower the high-water mark",
     steps: [write(7), stale(write(5)), stale(write(6)), write(7)],
   },
   { name: 'tokens are compared as numbers', steps: [write(99), write(100), stale(write(99))] },
@@ -62,7 +65,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'an equal token of another session is refused',
+    name: 'the same token from another session is rejected',
     steps: [
       write(5, a),
       stale(write(5, b)),
@@ -73,19 +76,19 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'a fence stores its session',
+    name: 'a fence records its session, so the same token from another session is rejected',
     steps: [fence(5, a), stale(fence(5, b)), stale(write(5, b)), write(5, a)],
   },
   {
-    name: 'a token without a session passes, and leaves the session in the mark',
+    name: "a token without a session is accepted, and doesn't erase the recorded session",
     steps: [fence(5, a), write(5), stale(write(5, b))],
   },
   {
-    name: 'a newer token without a session does not inherit one',
+    name: "a newer token without a session doesn't inherit the previous token's session",
     steps: [write(5, a), write(6), write(6, b)],
   },
   {
-    name: 'a single-use token acts once',
+    name: 'a single-use token is only accepted once',
     steps: [useOnce(5), stale(useOnce(5)), write(5), write(6), stale(useOnce(6)), useOnce(7)],
   },
   {
@@ -93,10 +96,13 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [write(5), fence(6), stale(write(5)), stale(fence(5)), fence(7), stale(write(6))],
   },
   {
-    name: 'a fence neither uses nor renews a single-use token',
+    name: "a fence doesn't use up a single-use token, or make a used one valid again",
     steps: [fence(5), fence(5), useOnce(5), fence(5), stale(useOnce(5))],
   },
-  { name: 'readers do not refuse each other', steps: [write(4), read(7, a), read(5), read(7, b)] },
+  {
+    name: "readers don't fence off each other",
+    steps: [write(4), read(7, a), read(5), read(7, b)],
+  },
   {
     name: 'a reader fences off older writers',
     steps: [
@@ -114,7 +120,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [read(5), write(6), stale(read(5)), read(7), stale(read(5))],
   },
   {
-    name: 'without a mark, a token must be above the floor',
+    name: 'without a high-water mark, a token has to be above every pruned mark',
     floor: 10,
     steps: [
       tooOld(write(9)),
@@ -125,7 +131,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'a new mark refuses the holders before a forgotten one',
+    name: 'a recreated high-water mark still rejects tokens at or below the pruned marks',
     floor: 10,
     steps: [read(12), stale(write(10)), stale(read(9)), read(11)],
   },

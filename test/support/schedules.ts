@@ -1,4 +1,7 @@
-/** `locks.schedule` has no manual runs, so tests make a run overdue and let the schedule catch up on it. */
+/**
+ * `locks.schedule` has no manual runs, so tests make a run overdue and let the schedule catch up on
+ * it.
+ */
 import { transact } from '../../packages/holdfast/src/client/primitives/transact.ts';
 import { scheduleKey } from '../../packages/holdfast/src/client/schedule/record.ts';
 import type {

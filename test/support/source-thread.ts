@@ -3,12 +3,12 @@ import { pathToFileURL } from 'node:url';
 import { Worker, type WorkerOptions } from 'node:worker_threads';
 
 /**
- * Runs `work` as the body of a function with the parameters `source`, the module at `path`, and
- * `data`. Settles like that function.
+ * Runs a string of code in a worker thread, and settles when it finishes. The code can use
+ * `source`, which is the module at `path`, and `data`.
  */
 export function inThread(
   path: string,
-  work: string,
+  body: string,
   data: Readonly<Record<string, unknown>>,
   options: WorkerOptions = {},
 ): Promise<void> {
@@ -16,7 +16,7 @@ export function inThread(
     const { loader, module, data } = require('node:worker_threads').workerData;
     import(loader).then(async () => {
       const source = await import(module);
-      ${work}
+      ${body}
     });
   `;
   const loader = new URL('../../scripts/typescript.mjs', import.meta.url).href;

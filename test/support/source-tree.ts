@@ -28,7 +28,7 @@ function sourceFile(path: string, text: string): SourceFile {
   return { path, text, code, imports: importsOf(code) };
 }
 
-/** Makes a tree that exists only in a test. */
+/** Builds a tree from the given file contents, so that a test can plant violations. */
 export function plantedTree(files: Readonly<Record<string, string>>): SourceTree {
   return new Map(Object.entries(files).map(([path, text]) => [path, sourceFile(path, text)]));
 }
@@ -55,7 +55,7 @@ export function resolveFrom(path: string, reference: string): string {
   return posix.join(posix.dirname(path), reference);
 }
 
-/** The files that define the names which a file imports from entry points of the library. */
+/** Finds the files that define the names that `file` imports from the library's entry points. */
 export function importedFromLibrary(file: SourceFile, tree: SourceTree): string[] {
   return namedImports(file).flatMap(({ name, from }) => {
     const entry = tree.get(LIBRARY.entryPoints.find((one) => one.name === from)?.source ?? '');
@@ -81,7 +81,7 @@ const PIECES = new RegExp(
     /\/\*[\s\S]*?\*\//, // a block comment
     /\/\/[^\n]*/, // a line comment
     /'(?:\\.|[^'\\\n])*'|"(?:\\.|[^"\\\n])*"|`(?:\\.|[^`\\])*`/, // a string
-    /(?<=[=(,:!&|?{};[\n]\s*)\/(?![*/])(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\\n[])+\//, // a pattern
+    /(?<=[=(,:!&|?{};[\n]\s*)\/(?![*/])(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\\n[])+\//, // a regular expression
   ]
     .map((piece) => piece.source)
     .join('|'),

@@ -25,11 +25,11 @@ class LocalContexts implements ContextManager {
 
   with<A extends unknown[], F extends (...args: A) => ReturnType<F>>(
     active: Context,
-    work: F,
+    callback: F,
     self?: ThisParameterType<F>,
     ...args: A
   ): ReturnType<F> {
-    return this.#storage.run(active, () => work.apply(self as never, args));
+    return this.#storage.run(active, () => callback.apply(self as never, args));
   }
 
   bind<T>(_context: Context, target: T): T {

@@ -34,7 +34,10 @@ function cyclicError(): Error {
   return Object.assign(error, { cause: error });
 }
 
-/** These are functions because resolving a promise with a revoked proxy, or printing one, would break the test itself. */
+/**
+ * Each value is wrapped in a function, because resolving a promise with a revoked proxy, or
+ * printing one, would break the test itself.
+ */
 export const HOSTILE_VALUES: Readonly<Record<string, () => unknown>> = {
   'a JSON response as the cause': () => errorWith({ cause: { name: UNPRINTABLE, message: 'no' } }),
   'a JSON response as the properties': () =>
@@ -53,7 +56,10 @@ export const HOSTILE_VALUES: Readonly<Record<string, () => unknown>> = {
   'a lone surrogate and a NUL': () => new Error('\ud83d \0'),
 };
 
-/** Generates functions too, because fast-check inspects the values that it generates. */
+/**
+ * Generates random hostile values. Each is wrapped in a function, because fast-check inspects the
+ * values that it generates.
+ */
 export const hostileValue: fc.Arbitrary<() => unknown> = fc.letrec<{ thrown: () => unknown }>(
   (tie) => {
     const name = fc.constantFrom(...PROPERTIES);

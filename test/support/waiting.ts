@@ -16,8 +16,9 @@ export const clockWithoutTimeouts: Clock = {
 };
 
 /**
- * For calls with a fixed time limit, which a busy machine may miss. Only an attempt that has lasted for `limitMs` is made
- * again, and only twice. So a call that fails early, or that always uses up its limit, still fails the test.
+ * Retries a call with a fixed timeout that a busy machine may miss. An attempt is only retried if
+ * it lasted for `limitMs`, and at most twice, so a call that fails early or always times out still
+ * fails the test.
  */
 export async function againIfLate(limitMs: number, attempt: () => Promise<unknown>): Promise<void> {
   for (let left = 2; ; left--) {

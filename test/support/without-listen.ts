@@ -3,9 +3,12 @@
  */
 import pg from 'pg';
 
-const REFUSAL = `do $$ begin raise insufficient_privilege using message = 'LISTEN is not allowed'; end $$`;
+const REJECTION = `do $$ begin raise insufficient_privilege using message = 'LISTEN is not allowed'; end $$`;
 
-/** With `ignored`, the command succeeds, and no notification ever arrives. `hits` counts the commands. */
+/**
+ * Creates the pool. With `ignored`, `LISTEN` succeeds but no notification ever arrives. `hits`
+ * counts the `LISTEN` commands.
+ */
 export function poolWithoutListen(
   connectionString: string,
   fault: 'refused' | 'ignored',
@@ -16,7 +19,7 @@ export function poolWithoutListen(
     const replace = (sql: string, values: string[]) => {
       if (!String(sql).startsWith('listen ')) return query(sql, values);
       hits++;
-      return query(fault === 'refused' ? REFUSAL : 'select 1');
+      return query(fault === 'refused' ? REJECTION : 'select 1');
     };
     Object.assign(client, { query: replace });
   });

@@ -21,7 +21,7 @@ import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.t
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
 export interface Sent {
-  /** `a` to `d`. */
+  /** The name of the receiving witness, from `a` to `d`. */
   readonly to: string;
   readonly path: string;
   readonly body: string;
@@ -31,14 +31,17 @@ export interface LocalGroup extends AsyncDisposable {
   readonly policy: string;
   readonly backends: readonly Backend[];
   readonly members: Witness[];
-  /** Both may hold any lock. */
+  /** The keys of two holders, who are both allowed to hold any lock. */
   readonly keys: Readonly<Record<'alice' | 'bob', SignerKey>>;
   /** Returns the `witnesses` option for a holder or a guard. */
   open(holder?: 'alice' | 'bob', policy?: string): WitnessGroup;
-  /** Opens the witnesses again on their stores. */
+  /** Restarts the witnesses with their existing data. */
   restart(policy?: string): Promise<void>;
   deliver(message: Sent): Promise<Response>;
-  /** Gets all requests. At first it is `deliver`. */
+  /**
+   * Handles every request to a witness. It defaults to `deliver`, and a test can replace it to
+   * intercept them.
+   */
   network: (message: Sent) => Promise<Response>;
 }
 
@@ -46,7 +49,7 @@ interface Options {
   readonly clock?: Clock;
   readonly isThreshold?: boolean;
   readonly locksMax?: number;
-  /** More lines of the policy. */
+  /** Returns extra lines to add to the policy. */
   readonly lines?: (witnesses: readonly VerifierKey[]) => readonly string[];
 }
 

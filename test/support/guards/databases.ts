@@ -81,7 +81,7 @@ export function writeNote(tx: Sql, name: string, value: string): Promise<unknown
   ]);
 }
 
-/** Removes all data and marks. */
+/** Opens a pool after removing all data and high-water marks from the database. */
 export async function openEmptyDatabase(url: string, max = 10): Promise<pg.Pool> {
   const pool = new pg.Pool({ connectionString: url, max }).on('error', () => {});
   await pool.query(`drop schema if exists holdfast_guard, holdfast_migration cascade;
@@ -112,7 +112,10 @@ export function guardWithoutProbe(
   return buildHoldfast(new Database(adapterSource(adapter), options));
 }
 
-/** Leaves out the probe, so that the suite itself must find a planted fault. */
+/**
+ * A guard suite subject for a database adapter. It skips the startup probe, so that the suite
+ * itself has to find any planted bug.
+ */
 export function adapterSubject(
   url: () => string,
   adapt: typeof pgAdapter = pgAdapter,
@@ -135,17 +138,17 @@ export function postgresSubject(url: () => string): GuardSubject<Sql> {
  */
 export function migrationSubject(url: () => string): GuardSubject<Sql> {
   const open: GuardFixture<Sql>['open'] = async () => ({
-    withFence: (grant, work) =>
+    withFence: (grant, callback) =>
       withConnection({ url: url(), hasSessionProxy: false }, async (connection) => {
         const migrator = JSON.parse(`${grant}`);
         await takeOver(connection.client, migrator);
         await acceptBackend(connection, migrator);
-        return await work(connection.client);
+        return await callback(connection.client);
       }),
     close: async () => {},
   });
-  const ownLock = '`holdfast migrate` takes the lock, and accepts no grant from outside';
-  const program = 'the work is another program, which the command starts and stops';
+  const ownLock = "`holdfast migrate` acquires the lock itself, and doesn't accept other grants";
+  const program = 'the migration runs in another program, which the command starts and stops';
   return {
     create: () => createFixture(url(), () => open),
     lacks: {
@@ -153,9 +156,9 @@ export function migrationSubject(url: () => string): GuardSubject<Sql> {
       verification: ownLock,
       lifetime: program,
       signal: program,
-      names: 'a database has one mark for its migrations',
+      names: 'a database has one high-water mark for all its migrations',
       rollback: 'the migration tool owns its transactions',
-      reports: 'the command prints its refusals',
+      reports: 'the command prints its rejections',
     },
   };
 }

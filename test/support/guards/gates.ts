@@ -25,7 +25,8 @@ import { temporaryDirectory } from '../directory.ts';
 import { listening } from '../listening.ts';
 
 const rollback = 'the guard cannot undo what the resource has done';
-const remote = 'the holder is another process, which takes its lock and ends its requests itself';
+const remote =
+  'the holder is another process, which acquires its lock and aborts its requests itself';
 const AT_THE_RESOURCE = { rollback, withLock: remote, signal: remote };
 
 export const gateSubject: GuardSubject<GateHandle> = {
@@ -37,8 +38,8 @@ export const gateSubject: GuardSubject<GateHandle> = {
       async open(options) {
         const gate = await openGate(marks, options);
         return {
-          withFence: (grant, work, entry) =>
-            gate.withFence(grant, work, { resource: entry!.lock!.slice('orders/'.length) }),
+          withFence: (grant, callback, entry) =>
+            gate.withFence(grant, callback, { resource: entry!.lock!.slice('orders/'.length) }),
           close: gate.close,
         };
       },
@@ -58,7 +59,10 @@ type Protect = (
   closing: (() => unknown)[],
 ) => Promise<Server>;
 
-/** The holder uses `guardedService`, and `protect` puts a guard before the service. */
+/**
+ * A subject for an HTTP service. The holder calls it through `guardedService`, and `protect` puts a
+ * guard in front of it.
+ */
 function serviceSubject(protect: Protect): GuardSubject<typeof fetch> {
   return {
     lacks: { rollback },
@@ -116,7 +120,10 @@ export const proxySubject: GuardSubject<typeof fetch> = serviceSubject(
   },
 );
 
-/** The device stores each line that is not empty, and answers every line with the stored one. */
+/**
+ * A subject for a line-based device, which stores each nonempty line and responds to every line
+ * with the stored one.
+ */
 export const streamSubject: GuardSubject<(line: string) => Promise<string>> = {
   lacks: {
     ...AT_THE_RESOURCE,
@@ -143,7 +150,7 @@ export const streamSubject: GuardSubject<(line: string) => Promise<string>> = {
         });
         await once(guard.server.listen(0, '127.0.0.1'), 'listening');
         return {
-          async withFence(grant, work) {
+          async withFence(grant, callback) {
             const socket = createConnection(
               (guard.server.address() as AddressInfo).port,
               '127.0.0.1',
@@ -154,11 +161,11 @@ export const streamSubject: GuardSubject<(line: string) => Promise<string>> = {
             const ask = async (line: string): Promise<string> => {
               socket.write(`${line}\n`);
               const { value = '' } = await lines.next();
-              if (!value.startsWith('ok ')) throw parseRefusal(value);
+              if (!value.startsWith('ok ')) throw parseRejection(value);
               return value.slice('ok '.length);
             };
             return await ask(`holdfast ${grant}`)
-              .then(() => work(ask))
+              .then(() => callback(ask))
               .finally(() => socket.destroy());
           },
           close: () => guard.close(),
@@ -170,7 +177,10 @@ export const streamSubject: GuardSubject<(line: string) => Promise<string>> = {
   },
 };
 
-/** The effect that the agent guards is a purge. Here a value counts as written when its purge reaches the cache. */
+/**
+ * A subject for the cache agent, which guards purges. A value counts as written when its purge
+ * reaches the cache.
+ */
 export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
   lacks: {
     ...AT_THE_RESOURCE,
@@ -199,7 +209,7 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
       async open(options) {
         agent = await guardCache(origin, { ...options, marks, caches: [cache] });
         return {
-          withFence: async (grant, work) => work((name) => agent.purge(grant, `/${name}`)),
+          withFence: async (grant, callback) => callback((name) => agent.purge(grant, `/${name}`)),
           close: () => agent.close(),
         };
       },
@@ -217,8 +227,11 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
   },
 };
 
-/** Streams refuse with a line of text, which has no code. */
-function parseRefusal(line: string): Error {
+/**
+ * Turns a stream guard's rejection into an error. The rejection is a line of text, so the error
+ * code has to be inferred.
+ */
+function parseRejection(line: string): Error {
   if (/stale: /.test(line)) return new HoldfastError('stale-token', line);
   if (/from a different lock backend/.test(line))
     return new HoldfastError('backend-mismatch', line);

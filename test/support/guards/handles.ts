@@ -21,7 +21,7 @@ import { filesLine } from '../metadata.ts';
 import { ObjectServer } from '../servers/object-server.ts';
 import { startLocalGroup } from '../witnesses.ts';
 
-const rollback = 'each call of the handle takes effect by itself';
+const rollback = 'each call on the handle takes effect immediately';
 
 export const fileSubject: GuardSubject<Files> = {
   lacks: { rollback },
@@ -64,7 +64,10 @@ export function redisSubject(url: () => string): GuardSubject<RedisHandle> {
   };
 }
 
-/** The log has only sizes and hashes, so a file's size stands for its value. */
+/**
+ * A subject for the metadata log. The log only stores sizes and hashes, so each value is encoded as
+ * a file size.
+ */
 export const metadataSubject: GuardSubject<CertifiedFiles> = {
   lacks: {
     rollback,
@@ -86,7 +89,8 @@ export const metadataSubject: GuardSubject<CertifiedFiles> = {
       async acquire(locks, lock) {
         const grant = await locks.acquire(lock, { witnesses });
         await grant.release();
-        // The holder goes on signing, so that the log must refuse it.
+        // Pretend that the released grant is still live, so that its holder keeps signing and the
+        // log has to reject it.
         Object.defineProperty(grant.certification, 'isLive', { value: true });
         return grant;
       },
@@ -97,7 +101,7 @@ export const metadataSubject: GuardSubject<CertifiedFiles> = {
   },
 };
 
-/** A store in memory on `guardResource`. */
+/** A subject for an in-memory store that's built on `guardResource`. */
 export function resourceSubject(fault?: 'unchecked writes'): GuardSubject<ResourceScope> {
   return {
     lacks: { rollback },
@@ -120,7 +124,9 @@ export function resourceSubject(fault?: 'unchecked writes'): GuardSubject<Resour
   };
 }
 
-/** A faulty store, in which `gap` lies between the check of a mark and the write. */
+/**
+ * A deliberately broken store, which awaits `gap` between checking the high-water mark and writing.
+ */
 export function tornSubject(
   fault: 'writes after it has raised the mark' | 'has no compare-and-swap',
   gap: () => Promise<unknown>,

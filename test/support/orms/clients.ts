@@ -39,8 +39,8 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
     find: (tx, seat) => tx.select().from(sales).where(eq(sales.seat, seat)),
     sell: (tx, sale) => tx.insert(sales).values(sale),
     raw: (tx, statement) => tx.execute(statement),
-    nest: (tx, work) => tx.transaction(work),
-    transact: (work) => db.transaction(work),
+    nest: (tx, callback) => tx.transaction(callback),
+    transact: (callback) => db.transaction(callback),
     close: () => db.$client.end(),
   });
 }
@@ -62,10 +62,10 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       sell: (tx, { seat, customer }) =>
         tx.query('insert into sales (seat, customer) values ($1, $2)', [seat, customer]),
       raw: (tx, statement) => tx.query(statement),
-      async transact(work) {
+      async transact(callback) {
         const tx = await pool.connect();
         await tx.query('begin');
-        await work(tx)
+        await callback(tx)
           .then(() => tx.query('commit'))
           .finally(() => tx.release(true));
       },
@@ -78,8 +78,8 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       find: (tx, seat) => tx`select * from sales where seat = ${seat}`,
       sell: (tx, sale) => tx`insert into sales ${tx(sale)}`,
       raw: (tx, statement) => tx.unsafe(statement),
-      nest: (tx, work) => tx.savepoint(work),
-      transact: (work) => client.begin(work),
+      nest: (tx, callback) => tx.savepoint(callback),
+      transact: (callback) => client.begin(callback),
       close: () => client.end({ timeout: 0 }),
     });
   },
@@ -89,8 +89,8 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       find: (tx, seat) => tx`select * from sales where seat = ${seat}`,
       sell: (tx, sale) => tx`insert into sales ${tx(sale)}`,
       raw: (tx, statement) => tx.unsafe(statement),
-      nest: (tx, work) => tx.begin(work),
-      transact: (work) => client.begin(work),
+      nest: (tx, callback) => tx.begin(callback),
+      transact: (callback) => client.begin(callback),
       close: () => client.end({ timeout: 0 }),
     });
   },

@@ -15,7 +15,9 @@ export function openPool(url: string, settings: pg.PoolConfig = {}): pg.Pool {
   return new pg.Pool({ connectionString: url, ...settings }).on('error', () => {});
 }
 
-/** Returns a pool of the owner. */
+/**
+ * Creates the roles and the `sales` table, and returns a pool that connects as the schema's owner.
+ */
 export async function prepareShop(
   server: Postgres,
   migration = installSql({ owner: 'migrator', apps: ['app'] }),

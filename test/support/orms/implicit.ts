@@ -13,7 +13,10 @@ import {
   openTypeorm,
 } from './libraries.ts';
 
-/** Both libraries for TypeORM keep their data sources by name. */
+/**
+ * Counts data sources to give each a unique name, because both TypeORM libraries register them by
+ * name.
+ */
 let sources = 0;
 let usersOfCls = 0;
 
@@ -22,7 +25,7 @@ function ignoreTx(orm: Library, current: () => unknown): Omit<Operations<unknown
     find: (_, seat) => orm.find(current(), seat),
     sell: (_, sale) => orm.sell(current(), sale),
     raw: (_, text) => orm.raw(current(), text),
-    nest: (_, work) => orm.nest!(current(), work),
+    nest: (_, callback) => orm.nest!(current(), callback),
     close: orm.close,
   };
 }
@@ -40,7 +43,7 @@ export async function openTypeormTransactional(url: string, poolSize: number) {
     ...ignoreTx(orm, () => orm.client.manager),
     find: (_, seat) => injected.findBy({ seat }),
     sell: (_, sale) => decorated(() => injected.save({ ...sale })),
-    transact: (work) => decorated(() => work(orm.client.manager)),
+    transact: (callback) => decorated(() => callback(orm.client.manager)),
   };
   return { ...orm, ...operations, injected, connectionName, options: { context: transactional } };
 }
@@ -60,8 +63,8 @@ export async function openNestjsCls(url: string, poolSize: number) {
   const operations: Operations<unknown> = {
     ...ignoreTx(orm, () => host.tx),
     sell: (_, sale) => host.withTransaction(async () => await orm.sell(host.tx, sale)),
-    nest: (_, work) => host.withTransaction(Propagation.Nested, () => work(host.tx)),
-    transact: (work) => host.withTransaction(() => work(host.tx)),
+    nest: (_, callback) => host.withTransaction(Propagation.Nested, () => callback(host.tx)),
+    transact: (callback) => host.withTransaction(() => callback(host.tx)),
   };
   return { ...orm, ...operations, options: { context: host } };
 }
@@ -73,7 +76,8 @@ const storage = new AsyncLocalStorage<Record<string, Transaction | null>>();
  */
 const namespace = {
   bind() {},
-  run: (work: () => void) => void storage.run(Object.create(storage.getStore() ?? null), work),
+  run: (callback: () => void) =>
+    void storage.run(Object.create(storage.getStore() ?? null), callback),
   get: (key: string) => storage.getStore()?.[key],
   set: (key: string, value: unknown) => Object.assign(storage.getStore()!, { [key]: value }),
 };
@@ -85,7 +89,7 @@ export async function openSequelizeCls(url: string, poolSize: number) {
   const orm = await openSequelize(url, poolSize);
   const operations: Operations<unknown> = {
     ...ignoreTx(orm, () => undefined),
-    nest: (_, work) => orm.client.transaction(work),
+    nest: (_, callback) => orm.client.transaction(callback),
     transact: orm.transact,
     close() {
       if (--usersOfCls === 0) Object.assign(Sequelize, { _cls: undefined });
@@ -98,11 +102,11 @@ export async function openSequelizeCls(url: string, poolSize: number) {
 export async function openMikroOrmContext(url: string, poolSize: number) {
   const orm = await openMikroOrm(url, poolSize);
   const { em } = orm.client;
-  // MikroORM refuses its global manager where there is no context.
+  // Outside a context, MikroORM doesn't allow using its global entity manager, so fork it.
   return { ...orm, ...ignoreTx(orm, () => (em.getContext(false).global ? em.fork() : em)) };
 }
 
-/** `options` are for the guard. */
+/** Opens each library. Pass the returned `options` to `createHoldfast`. */
 export const IMPLICIT_ORMS: Readonly<
   Record<string, (url: string, poolSize: number) => Promise<Library & { options?: object }>>
 > = {

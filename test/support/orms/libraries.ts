@@ -16,15 +16,18 @@ export interface Sale {
   readonly customer: string;
 }
 
-/** Each also takes the client itself. Queries that the client sends only when they are awaited are returned as they are. */
+/**
+ * The operations that tests run on each library. You can also pass the client itself as `tx`. Lazy
+ * queries are returned without being awaited.
+ */
 export interface Operations<Tx> {
   find(tx: Tx, seat: string): PromiseLike<readonly unknown[]>;
   sell(tx: Tx, sale: Sale): PromiseLike<unknown>;
   raw(tx: Tx, text: string): PromiseLike<unknown>;
-  /** A savepoint, if the client has nested transactions. */
-  nest?(tx: Tx, work: (inner: Tx) => Promise<void>): Promise<unknown>;
-  /** A transaction that the application begins itself. */
-  transact(work: (tx: Tx) => Promise<void>): Promise<unknown>;
+  /** Runs a callback in a savepoint. Only present if the client supports nested transactions. */
+  nest?(tx: Tx, callback: (inner: Tx) => Promise<void>): Promise<unknown>;
+  /** Runs a transaction the way the application would, without Holdfast. */
+  transact(callback: (tx: Tx) => Promise<void>): Promise<unknown>;
   close(): Promise<unknown>;
 }
 
@@ -47,7 +50,7 @@ export function openKysely(dialect: Dialect): Library {
     find: (tx, seat) => tx.selectFrom('sales').selectAll().where('seat', '=', seat).execute(),
     sell: (tx, sale) => tx.insertInto('sales').values(sale).execute(),
     raw: (tx, statement) => sql.raw(statement).execute(tx.withoutPlugins()),
-    transact: (work) => db.transaction().execute(work),
+    transact: (callback) => db.transaction().execute(callback),
     close: () => db.destroy(),
   });
 }
@@ -63,13 +66,16 @@ export function openKnex(url: string, max: number): Library {
     find: (tx, seat) => tx('sales').where({ seat }),
     sell: (tx, sale) => tx('sales').insert(sale),
     raw: (tx, statement) => tx.raw(statement),
-    nest: (tx, work) => tx.transaction(work),
-    transact: (work) => db.transaction(work),
+    nest: (tx, callback) => tx.transaction(callback),
+    transact: (callback) => db.transaction(callback),
     close: () => db.destroy(),
   });
 }
 
-/** Its types exist only after the generation. `prove orms` checks them. */
+/**
+ * Opens a Prisma client. It's untyped here because its types have to be generated, so `prove orms`
+ * checks them instead.
+ */
 export async function openPrisma(adapter: { readonly provider: string }): Promise<Library> {
   const folder = generatePrisma(adapter.provider === 'mysql' ? 'mysql' : 'postgresql');
   const { Prisma, PrismaClient } = await import(`${folder}/client.ts`);
@@ -80,9 +86,9 @@ export async function openPrisma(adapter: { readonly provider: string }): Promis
     find: (tx: Foreign, seat) => tx.sale.findMany({ where: { seat } }),
     sell: (tx: Foreign, data) => tx.sale.create({ data }),
     raw: (tx: Foreign, statement) => tx.$executeRawUnsafe(statement),
-    ...(!isVersion6 && { nest: (tx: Foreign, work) => tx.$transaction(work) }),
+    ...(!isVersion6 && { nest: (tx: Foreign, callback) => tx.$transaction(callback) }),
     // Some tests keep a transaction open for longer than the default of five seconds.
-    transact: (work) => client.$transaction(work, { timeout: 30_000 }),
+    transact: (callback) => client.$transaction(callback, { timeout: 30_000 }),
     close: () => client.$disconnect(),
   };
 }
@@ -107,8 +113,8 @@ export async function openTypeorm(url: string, poolSize: number) {
     find: (tx, seat) => tx.getRepository(sales).findBy({ seat }),
     sell: (tx, sale) => tx.getRepository(sales).save({ ...sale }),
     raw: (tx, statement) => tx.query(statement),
-    nest: (tx, work) => tx.transaction(work),
-    transact: (work) => source.transaction(work),
+    nest: (tx, callback) => tx.transaction(callback),
+    transact: (callback) => source.transaction(callback),
     close: () => source.destroy(),
   });
   return { ...opened, sales };
@@ -128,8 +134,8 @@ export async function openSequelize(url: string, max: number) {
     find: (tx, seat) => sales.findAll({ where: { seat }, ...within(tx) }),
     sell: (tx, sale) => sales.create({ ...sale }, within(tx)),
     raw: (tx, statement) => db.query(statement, within(tx)),
-    nest: (transaction, work) => db.transaction({ transaction }, work),
-    transact: (work) => db.transaction(work),
+    nest: (transaction, callback) => db.transaction({ transaction }, callback),
+    transact: (callback) => db.transaction(callback),
     close: () => db.close(),
   });
 }
@@ -162,8 +168,8 @@ export async function openMikroOrm(clientUrl: string, max: number) {
     find: (tx, seat) => managerOf(tx).find(sales, { seat }),
     sell: (tx, sale) => managerOf(tx).insert(salesOf(tx), { ...sale }),
     raw: (tx, statement) => managerOf(tx).execute(statement),
-    nest: (tx, work) => tx.transactional(work),
-    transact: (work) => orm.em.fork().transactional(work),
+    nest: (tx, callback) => tx.transactional(callback),
+    transact: (callback) => orm.em.fork().transactional(callback),
     close: () => orm.close(),
   });
   return { ...opened, sales };

@@ -44,10 +44,10 @@ export const MYSQL_ORMS: Readonly<
       sell: (tx, { seat, customer }) =>
         tx.execute('insert into sales (seat, customer) values (?, ?)', [seat, customer]),
       raw: (tx, statement) => tx.query(statement),
-      async transact(work) {
+      async transact(callback) {
         const tx = await pool.getConnection();
         await tx.beginTransaction();
-        await work(tx)
+        await callback(tx)
           .then(() => tx.commit())
           .finally(() => tx.destroy());
       },
@@ -60,8 +60,8 @@ export const MYSQL_ORMS: Readonly<
       find: (tx, seat) => tx.select().from(sales).where(eq(sales.seat, seat)),
       sell: (tx, sale) => tx.insert(sales).values(sale),
       raw: (tx, statement) => tx.execute(statement),
-      nest: (tx, work) => tx.transaction(work),
-      transact: (work) => db.transaction(work),
+      nest: (tx, callback) => tx.transaction(callback),
+      transact: (callback) => db.transaction(callback),
       close: () => db.$client.end(),
     });
   },

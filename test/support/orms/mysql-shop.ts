@@ -13,7 +13,7 @@ import { type Mysql, startMysql } from '../servers/mysql.ts';
 import { CREATE_SALES, MYSQL_ORMS } from './mysql-clients.ts';
 
 export const product = process.env.HOLDFAST_TEST_MYSQL as 'MariaDB' | 'MySQL' | undefined;
-/** By default, one client for each driver. */
+/** The clients to test. Unless a product is set, that's one client for each driver. */
 export const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 'Prisma'];
 export const lacking = !installed('mariadbd');
 export let server: Mysql;
@@ -47,14 +47,20 @@ export async function customers(): Promise<string[]> {
   return (await select('select customer from sales order by id')).map((row) => row.customer);
 }
 
-/** Three successive grants of a new lock. As texts, they never end, like the grant of a frozen process. */
+/**
+ * Returns three successive grants for a new lock. They're serialized, so they never notice that
+ * they were released, like a frozen process's grant.
+ */
 export async function takeGrants() {
   const lock: string = randomUUID();
   const take = () => locks.withLock(lock, String);
   return { lock, old: await take(), next: await take(), last: await take() };
 }
 
-/** Guards a pool of the ordinary user until the test ends. Each query is sent after `intercept` has settled. */
+/**
+ * Creates a pool for the unprivileged user and a Holdfast instance on it, and closes both when the
+ * test ends. Each query waits for `intercept` before it's sent.
+ */
 export async function guardPool(options: PoolOptions = {}, intercept?: (text: string) => unknown) {
   const pool = createPool({ uri: server.userUrl, ...options });
   pool.pool.on('connection', (connection) => {

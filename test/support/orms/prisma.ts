@@ -6,7 +6,7 @@ import { resolve } from 'node:path';
 
 const SCHEMA = 'test/support/orms/schema.prisma';
 
-/** Returns the folder of the client. */
+/** Returns the folder that contains the generated client. */
 export function generatePrisma(provider: 'postgresql' | 'mysql' = 'postgresql'): string {
   const { version } = JSON.parse(readFileSync('node_modules/prisma/package.json', 'utf8'));
   // Version 6 requires a URL, and version 7 forbids it.
@@ -16,7 +16,8 @@ export function generatePrisma(provider: 'postgresql' | 'mysql' = 'postgresql'):
   const folder = resolve(`.cache/prisma-${hash.digest('hex').slice(0, 12)}`);
   if (existsSync(folder)) return folder;
   const own = `${folder}.${process.pid}`;
-  // Without these, Prisma looks for updates, and downloads programs that a client with a driver adapter does not need.
+  // Without these variables, Prisma checks for updates and downloads binaries that aren't needed
+  // with a driver adapter.
   const offline = {
     CHECKPOINT_DISABLE: '1',
     PRISMA_SCHEMA_ENGINE_BINARY: '/usr/bin/true',
@@ -33,7 +34,7 @@ export function generatePrisma(provider: 'postgresql' | 'mysql' = 'postgresql'):
   try {
     renameSync(own, folder);
   } catch {
-    // Another process was faster.
+    // Another process generated the same client first, so use its copy.
     rmSync(own, { recursive: true });
   }
   return folder;

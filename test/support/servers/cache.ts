@@ -18,7 +18,8 @@ export async function startNginx(
     config,
     [
       'daemon off;',
-      // A single process, which can be ended by its id and can remove cache files.
+      // Run as a single process, so that killing its PID stops nginx, and it's allowed to remove
+      // cache files.
       'master_process off;',
       `pid ${directory}/nginx.pid;`,
       `error_log ${directory}/error.log warn;`,
@@ -54,17 +55,17 @@ export async function startVarnish(vcl: string): Promise<HttpServer> {
       ...['-F', '-j', 'none', '-n', join(directory, 'work'), '-f', config],
       ...['-a', `127.0.0.1:${port}`, '-T', 'none', '-s', 'malloc,32m'],
       ...['-p', 'default_grace=0', '-p', 'default_keep=0'],
-      // Without optimization, which would take most of the time of a start.
+      // Compile the VCL without optimization, which would otherwise take most of the startup time.
       ...['-p', 'cc_command=exec cc -w -pthread -fpic -shared -o %o %s'],
     ],
     port,
     directory,
-    ready: async () => existsSync(join(directory, 'work')) && (await answers(port)),
+    ready: async () => existsSync(join(directory, 'work')) && (await responds(port)),
   });
   return { ...daemon, url: `http://127.0.0.1:${port}` };
 }
 
-async function answers(port: number): Promise<boolean> {
+async function responds(port: number): Promise<boolean> {
   const response = await fetch(`http://127.0.0.1:${port}/holdfast-ready`);
   await response.arrayBuffer();
   return true;

@@ -46,8 +46,8 @@ export class Authority {
   }
 
   /**
-   * Revokes a certificate, if given, and returns the revocation list. `period` has its first and its last second, as
-   * in `20260101000000Z`.
+   * Revokes `cert` if it's given, and returns the revocation list. `period` sets when the list is
+   * valid, as two timestamps like `20260101000000Z`.
    */
   revoke(cert: string | undefined, period?: readonly [string, string]): string {
     const config = ['ca', '-config', 'ca.cnf'];

@@ -12,9 +12,12 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { isWithheld, locate } from '../../../scripts/packages.mjs';
 
-/** The limit for synchronous commands, during which the timeout of a test cannot fire. */
+/**
+ * The timeout for synchronous commands. They need their own, because a test's timeout can't fire
+ * while they block.
+ */
 export const COMMAND_MS_MAX = 60_000;
-/** A cluster on a busy machine needs several elections. */
+/** How long a server may take to start. On a busy machine, a cluster can need several elections. */
 const READY_MS_MAX = 60_000;
 const STOP_MS_MAX = 5_000;
 const SIGNAL_MS_MAX = 200;
@@ -24,7 +27,7 @@ export interface Daemon extends AsyncDisposable {
   readonly pid: number;
   readonly port: number;
   readonly directory: string;
-  /** The last part of its output, for error messages. */
+  /** Returns the end of the process's output, for error messages. */
   output(): string;
   signal(name: NodeJS.Signals): void;
   /** Sends SIGSTOP and resolves when the process is stopped. */
@@ -56,7 +59,10 @@ export interface DaemonOptions {
   readonly stopSignal?: NodeJS.Signals;
 }
 
-/** Returns whether all commands are installed and this run may use them, for `describe.skipIf(!installed(…))`. */
+/**
+ * Returns whether all commands are installed and this run may use them, for
+ * `describe.skipIf(!installed(…))`.
+ */
 export function installed(...commands: readonly string[]): boolean {
   return commands.every((command) => !isWithheld(command) && locate(command) !== undefined);
 }
@@ -82,13 +88,16 @@ export function subdirectory(parent: string, name: string, owner?: User): string
   return directory;
 }
 
-/** By default, Linux uses ports from this one on for outgoing connections. */
+/** The start of Linux's default range of ports for outgoing connections. */
 const EPHEMERAL_FROM = 32_768;
-/** 10080 is the highest of the ports to which `fetch` and browsers refuse to connect. */
+/**
+ * The lowest port that we use. `fetch` and browsers block some ports, and the highest of those is
+ * 10080.
+ */
 const FREE_FROM = 10_081;
 /**
- * Each process uses one share of the ports, so that concurrent processes rarely choose the same
- * port.
+ * The port range is split into this many shares. Each process uses one, so concurrent processes
+ * rarely pick the same port.
  */
 const SHARES = 128;
 const SHARE = Math.floor((EPHEMERAL_FROM - FREE_FROM) / SHARES);
@@ -171,7 +180,8 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
 }
 
 /**
- * A process continues for a moment after the signal was sent, so this waits until it is stopped.
+ * Sends SIGSTOP and waits for it to take effect, because a process can keep running for a moment
+ * after the signal is sent.
  */
 export async function stopProcess(pid: number): Promise<void> {
   process.kill(pid, 'SIGSTOP');
@@ -180,16 +190,16 @@ export async function stopProcess(pid: number): Promise<void> {
 }
 
 /**
- * Returns whether the process is stopped. The name of its command, in brackets, may contain any
- * character.
+ * Returns whether the process is stopped. The state follows the command name, which is in
+ * parentheses and may contain any character.
  */
 export function isStopped(pid: number): boolean {
   return /\) T /.test(readFileSync(`/proc/${pid}/stat`, 'utf8'));
 }
 
 /**
- * Returns the last line first, because a short report prints only one line, and then the whole
- * output.
+ * Formats a server's output for an error. The last line is repeated at the start, because short
+ * reports only print an error's first line.
  */
 function tail(output: string): string {
   const last = output.trim().split('\n').at(-1);

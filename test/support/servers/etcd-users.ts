@@ -4,7 +4,9 @@ import { type Etcd, etcdctl } from './etcd.ts';
 /** The password of `root`, and of every user that `requireLogins` adds. */
 export const PASSWORD = 'pw';
 
-/** Adds users who can only read and write the given key prefixes, and then enables authentication. */
+/**
+ * Adds users who can only read and write the given key prefixes, and then enables authentication.
+ */
 export function requireLogins(
   etcd: Etcd,
   users: Readonly<Record<string, readonly string[]>>,

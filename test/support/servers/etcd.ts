@@ -18,9 +18,9 @@ export interface EtcdCluster extends AsyncDisposable {
 }
 
 export interface EtcdOptions {
-  /** Further flags: `['--quota-backend-bytes', '16777216']`. */
+  /** Extra command-line flags, such as `['--quota-backend-bytes', '16777216']`. */
   readonly args?: readonly string[];
-  /** With `https`, give the certificates in `args`. */
+  /** If you choose `https`, pass the certificate flags in `args`. */
   readonly scheme?: 'http' | 'https';
   /** The network location of each member, if it is not loopback. */
   readonly locations?: readonly NetworkLocation[];
@@ -50,7 +50,7 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
 export async function startEtcdCluster(size = 3, options: EtcdOptions = {}): Promise<EtcdCluster> {
   const configs: MemberConfig[] = [];
   for (let i = 0; i < size; i++) configs.push(await configureMember(i, options));
-  // No member answers before a majority has started, so all start concurrently.
+  // Start the members concurrently, because none of them responds until a majority is running.
   const members = await Promise.all(configs.map((config) => serve(config, configs, options)));
   const stop = async (): Promise<void> => {
     await Promise.all(members.map((member) => member.stop()));

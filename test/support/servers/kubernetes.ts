@@ -80,7 +80,10 @@ export class Cluster {
     });
   }
 
-  /** It competes for the Lease `name`, with a duration of 4 s. */
+  /**
+   * Starts kube-controller-manager, which competes for the Lease `name` with a lease duration of 4
+   * seconds.
+   */
   startControllerManager(name: string): Promise<Daemon> {
     return startDaemon({
       command: 'kube-controller-manager',
@@ -124,7 +127,10 @@ export class Cluster {
     return config;
   }
 
-  /** A request of the administrator. The message of an error begins with the status. */
+  /**
+   * Sends an API request as the administrator. If it fails, the error message starts with the HTTP
+   * status.
+   */
   async call<T = Lease>(method: string, path: string, body?: object): Promise<T> {
     const headers = {
       authorization: `Bearer ${this.#adminToken}`,
@@ -141,9 +147,9 @@ export class Cluster {
         .on('error', reject)
         .end(JSON.stringify(body));
     });
-    const answer = await text(response);
-    if (response.statusCode! >= 300) throw new Error(`${response.statusCode}: ${answer}`);
-    return (answer.startsWith('{') ? JSON.parse(answer) : answer) as T;
+    const content = await text(response);
+    if (response.statusCode! >= 300) throw new Error(`${response.statusCode}: ${content}`);
+    return (content.startsWith('{') ? JSON.parse(content) : content) as T;
   }
 
   async stop(): Promise<void> {

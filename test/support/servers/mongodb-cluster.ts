@@ -5,9 +5,9 @@ import { eventually } from '../waiting.ts';
 import { startMongo } from './mongodb.ts';
 
 export interface MongoCluster {
-  /** Names the database `test`. */
+  /** The connection URL for the `test` database. */
   readonly url: string;
-  /** Resolves when another member is the primary. */
+  /** Makes the primary step down, and resolves once another member has replaced it. */
   stepDown(): Promise<void>;
 }
 
@@ -42,7 +42,7 @@ export async function startMongoCluster({
       await admin.command({ replSetStepDown: 10 });
       const hasChanged = async () => ((await findPrimary()) ?? before) !== before;
       await eventually(hasChanged, 'a new primary', ELECTION_MS_MAX);
-      // The former primary may then be elected after the next step-down.
+      // Unfreeze the former primary, so that it can be elected again after the next step-down.
       await using former = new MongoClient(`mongodb://${before}/?directConnection=true`);
       await former.db('admin').command({ replSetFreeze: 0 });
     },

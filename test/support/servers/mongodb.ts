@@ -11,16 +11,16 @@ export interface Mongo extends Daemon {
    * database.
    */
   readonly url: string;
-  /** Has all rights. */
+  /** The connection URL for a user with all privileges. */
   readonly rootUrl: string;
-  /** Starts on the same files and port after `kill()`. */
+  /** Restarts the server after `kill()`, with the same files and port. */
   restart(): Promise<Mongo>;
 }
 
 interface MongoOptions {
   readonly isStandalone?: boolean;
   readonly hasLogin?: boolean;
-  /** The server waits until a replica set adds it. */
+  /** If true, the server doesn't start its own replica set, and waits to be added to one. */
   readonly isSecondary?: boolean;
 }
 
@@ -81,14 +81,14 @@ export async function startMongo({
   return server;
 }
 
-/** The key of a replica set also turns logins on. */
+/** Writes the replica set's key file, which also turns on authentication. */
 function writeKeyFile(directory: string): string {
   const path = join(directory, 'key');
   writeFileSync(path, randomBytes(24).toString('base64'), { mode: 0o600 });
   return path;
 }
 
-/** A client on loopback may create the first user without a login. */
+/** Creates the users. MongoDB lets a client on loopback create the first one without logging in. */
 async function createUsers(openUrl: string, rootUrl: string): Promise<void> {
   await using first = new MongoClient(openUrl);
   await first.db('admin').command({ createUser: 'root', pwd: 'root', roles: ['root'] });

@@ -17,9 +17,12 @@ const SETUP = `create database if not exists test character set utf8mb4;
 export interface Mysql extends Daemon {
   /** `mysql://root@127.0.0.1:PORT/test` */
   readonly url: string;
-  /** The same for the user `shop`, who has rights only in that database: no `process` and no `super`. */
+  /**
+   * The connection URL for the user `shop`, who only has privileges on the `test` database and
+   * lacks `process` and `super`.
+   */
   readonly userUrl: string;
-  /** Starts on the same files and port after `kill()`. */
+  /** Restarts the server after `kill()`, with the same files and port. */
   restart(): Promise<Mysql>;
 }
 

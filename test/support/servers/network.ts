@@ -6,12 +6,12 @@ import { spawnSync } from 'node:child_process';
 import type { NetworkLocation } from './etcd.ts';
 
 export const NETWORK_NEEDS = { ip: 'iproute2', nft: 'nftables' } as const;
-/** Why an experiment or a test is skipped. */
+/** The reason to give when skipping a test because `Network.create` failed. */
 export const NO_NETWORK = 'needs root and the permission to create network namespaces';
 
 export class Network {
   readonly locations: readonly NetworkLocation[];
-  /** The address of this machine, from which clients reach all hosts. */
+  /** This machine's address on the network. Clients can reach every host from here. */
   readonly hub: string;
   readonly #bridge: string;
   readonly #names: readonly string[];
@@ -50,20 +50,20 @@ export class Network {
     this.hub = this.address(254);
   }
 
-  /** An address of this network. Those from 200 to 253 are free. */
+  /** Returns an address on this network. Host numbers from 200 to 253 are unused. */
   address(host: number): string {
     // RFC 2544 reserves these addresses for benchmarks, so no real host has them.
     return `198.${18 + (process.pid % 2)}.${(process.pid >> 1) % 250}.${host}`;
   }
 
-  /** Cuts the link of a host to all others and to this machine. */
+  /** Disconnects a host from all the other hosts and from this machine. */
   cutWire(host: number): void {
     must('ip', 'link', 'set', this.#wires[host]!, 'down');
   }
 
   /**
-   * Cuts the connections between these hosts and `others`, by default all others, and restores those that were cut before, in one
-   * step. This machine still reaches all hosts.
+   * Partitions `hosts` from `others`, which defaults to all the other hosts. This atomically
+   * replaces any earlier partition. This machine can still reach every host.
    */
   partition(hosts: readonly number[], others: readonly number[] = this.#except(hosts)): void {
     const address = (host: number): string => this.locations[host]!.address;
@@ -98,7 +98,8 @@ export class Network {
     must('ip', 'link', 'add', this.#bridge, 'type', 'bridge');
     must('ip', 'addr', 'add', `${this.hub}/24`, 'dev', this.#bridge);
     must('ip', 'link', 'set', this.#bridge, 'up');
-    // Routes would not stop programs that send on a device of their choice, as keepalived does.
+    // Use a firewall, because routing rules wouldn't stop programs like keepalived that choose
+    // their own network device.
     must(
       'nft',
       `table bridge ${this.#bridge} {

@@ -12,15 +12,18 @@ import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 
 export interface ObjectServerFaults {
-  /** Ignores all conditions of a put. */
+  /** Ignores all conditional headers on PUT requests. */
   ignoreConditions?: boolean;
   /** Ignores `If-Match`, but honors `If-None-Match: *`. */
   ignoreIfMatch?: boolean;
-  /** Waits this long between the check of a condition and the write, so that concurrent puts all pass the check. */
+  /**
+   * Waits this long between checking a condition and writing, so that concurrent PUT requests all
+   * pass the check.
+   */
   writeDelayMs?: number;
-  /** How many puts to apply and then close the connection without responding. */
+  /** How many PUT requests to apply before closing their connections without a response. */
   loseAnswers?: number;
-  /** For this many conditional puts: answers 409, like S3 under contention. */
+  /** How many conditional PUT requests get a 409 response, as they can from S3 under contention. */
   conflicts?: number;
 }
 
@@ -52,7 +55,7 @@ export class ObjectServer {
     server.on('request', async (request, response) => {
       try {
         const body = await buffer(request);
-        const { status, object, cut } = await store.#answer(request, body);
+        const { status, object, cut } = await store.#respond(request, body);
         if (cut) return void response.destroy();
         response.writeHead(status, object ? { etag: object.etag } : {});
         if (status === 404) response.end('<Error><Code>NoSuchKey</Code></Error>');
@@ -80,7 +83,7 @@ export class ObjectServer {
     await this.close();
   }
 
-  async #answer(
+  async #respond(
     { method, url = '/', headers }: IncomingMessage,
     body: Buffer,
   ): Promise<{

@@ -15,15 +15,15 @@ export interface PostgresPlatform extends PostgresOptions {
    * database.
    */
   readonly sql?: string;
-  /** What stands between the application and the server. */
+  /** What sits between the application and the server. */
   readonly front?: 'pooler' | 'proxy';
-  /** The error with which Holdfast must refuse to open. */
+  /** The error that Holdfast must throw at startup, if the platform is unsupported. */
   readonly refusal?: RegExp;
 }
 
 export interface Emulation extends AsyncDisposable {
   readonly url: string;
-  /** For what only the provider may do. */
+  /** Superuser access to the server, for actions that only the hosting provider could take. */
   readonly server: Postgres;
 }
 
@@ -91,9 +91,9 @@ function replaceFunction(name: string, type: string, statement: string): string 
 }
 
 const FRONTS = {
-  // Managed poolers have more than the two connections that the other tests get.
+  // Managed poolers allow more connections than the two that our other tests use.
   pooler: (server: Postgres) => startPgBouncer(server, { role: 'app', poolSize: 15 }),
-  /** Keeps each connection on one backend, but reports an invented process id at the login. */
+  /** Keeps each connection on one server process, but reports a fake process ID at login. */
   async proxy({ port }: Postgres) {
     const proxy = createServer({ noDelay: true }, (inbound) => {
       const outbound = createConnection({ host: '127.0.0.1', port, noDelay: true });
@@ -105,12 +105,12 @@ const FRONTS = {
   },
 };
 
-/** The type and length of the message BackendKeyData. The process id follows. */
+/** The type and length of a BackendKeyData message, which are followed by the process ID. */
 const KEY_DATA = Buffer.from('K\0\0\0\x0c');
 
-async function* inventProcessId(answers: AsyncIterable<Buffer>): AsyncIterable<Buffer> {
+async function* inventProcessId(responses: AsyncIterable<Buffer>): AsyncIterable<Buffer> {
   let at = -1;
-  for await (const chunk of answers) {
+  for await (const chunk of responses) {
     if (at < 0) {
       at = chunk.indexOf(KEY_DATA);
       if (at >= 0) chunk.writeInt32BE(-randomInt(1, 2 ** 31), at + KEY_DATA.length);

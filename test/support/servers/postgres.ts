@@ -44,7 +44,7 @@ export interface Postgres extends Daemon {
 }
 
 export interface PostgresOptions {
-  /** Lines for postgresql.conf: `{ synchronous_commit: 'off' }`. */
+  /** Settings for postgresql.conf, such as `{ synchronous_commit: 'off' }`. */
   readonly settings?: Readonly<Record<string, string | number>>;
 }
 
@@ -64,8 +64,7 @@ export async function startPostgres(options: PostgresOptions = {}): Promise<Post
 }
 
 /**
- * Makes an empty cluster. Only the first one is initialized, because that takes ten times as long as
- * copying it.
+ * Creates an empty cluster by copying a cached template, because `initdb` takes ten times as long.
  */
 function makeCluster(data: string, user: User | undefined): void {
   const [version] = run('initdb', ['--version']).match(/\d+/)!;
@@ -83,7 +82,7 @@ function makeCluster(data: string, user: User | undefined): void {
   try {
     renameSync(own, template);
   } catch {
-    // Another process was faster.
+    // Another process created the template first, so keep its copy.
     rmSync(own, { recursive: true });
   }
 }
@@ -104,7 +103,7 @@ export async function startStandby(primary: Postgres): Promise<Postgres> {
   return await serve(directory, data, await freePort(), {}, user);
 }
 
-/** Makes a standby lag: it receives nothing more from its primary. */
+/** Disconnects a standby from its primary, so that it falls behind. */
 export async function stopReplication(standby: Postgres): Promise<void> {
   const count = async () =>
     (await standby.psql('select count(*) from pg_stat_wal_receiver')).stdout;
@@ -114,17 +113,17 @@ export async function stopReplication(standby: Postgres): Promise<void> {
   await eventually(async () => (await count()) === '0', 'the end of the replication');
 }
 
-/** Until `work` settles, cancels every commit that's waiting for the synchronous standby. */
-export async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>): Promise<T> {
+/** Until the promise settles, cancels every commit that's waiting for the synchronous standby. */
+export async function whileCancellingWaits<T>(server: Postgres, promise: Promise<T>): Promise<T> {
   let isDone = false;
   const cancelling = eventually(async () => {
     await server.psql(
       "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'",
     );
     return isDone;
-  }, 'the end of the work');
+  }, 'the promise to settle');
   try {
-    return await work;
+    return await promise;
   } finally {
     isDone = true;
     await cancelling;
@@ -135,7 +134,8 @@ export async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>
 export async function loseStandby(server: Postgres): Promise<void> {
   await server.psql("alter system set synchronous_standby_names = 'lost'");
   await server.psql('select pg_reload_conf()');
-  // `show` has the setting at once, but commits wait only after the checkpointer has read it too.
+  // `show` reports the new setting immediately, but commits only start waiting once the
+  // checkpointer has read it, so test with a real write.
   const write = `set synchronous_commit = on; set client_min_messages = warning; comment on schema public is 'probe'`;
   const hasWaited = async () => (await server.psql(write)).stderr.includes('canceling wait');
   await whileCancellingWaits(server, eventually(hasWaited, 'a commit that waits'));
@@ -149,7 +149,7 @@ export async function killServer(server: Postgres): Promise<void> {
     try {
       process.kill(pid, 'SIGKILL');
     } catch {
-      // The process has ended with its parent.
+      // The process already exited along with its parent.
     }
   }
 }
@@ -201,7 +201,10 @@ async function serve(
   };
 }
 
-/** Asynchronous, because psql may wait for a lock of a transaction in this process. */
+/**
+ * Runs psql asynchronously, because it may have to wait for a lock that a transaction in this
+ * process holds.
+ */
 function psql(url: string, sql: string): Promise<CommandResult> {
   const args = ['-X', '-q', '-A', '-t', '-v', 'ON_ERROR_STOP=1', '-d', url, '-c', sql];
   return new Promise((resolve) => {
@@ -217,8 +220,9 @@ function psql(url: string, sql: string): Promise<CommandResult> {
 }
 
 /**
- * Creates operators in `public` for all pairs of common types that have none. PostgreSQL prefers them to those of similar
- * types, unless the search path keeps them out. Each of them fails.
+ * Plants an operator that always fails in `public`, for every pair of common types that doesn't
+ * have a built-in one. PostgreSQL prefers an exact match to a cast, so it calls these unless the
+ * search path excludes them.
  */
 export const PLANT_OPERATORS = `do $$
 declare
@@ -249,7 +253,7 @@ export interface PgBouncer extends Daemon {
 export interface PgBouncerOptions {
   readonly poolMode?: 'transaction' | 'session' | 'statement';
   /**
-   * The number of server connections. It is lower than the number of clients, so that they share
+   * The number of server connections. The default is small so that clients have to share
    * connections.
    */
   readonly poolSize?: number;

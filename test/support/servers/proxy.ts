@@ -1,24 +1,33 @@
-/** A TCP proxy on loopback that can cut, refuse and redirect connections, and counts round trips. */
+/**
+ * A TCP proxy on loopback that can cut, reject, and redirect connections. It also counts round
+ * trips.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { Transform } from 'node:stream';
 
 export interface TcpProxy extends AsyncDisposable {
   readonly port: number;
-  /** The port for new connections. If undefined, they are refused. */
+  /** The port that new connections are forwarded to. If it's undefined, they're rejected. */
   target: number | undefined;
   readonly connections: number;
   /** The number of connections that were refused. */
   refused: number;
-  /** Closes all current connections, or one of them. The oldest is 0. */
+  /**
+   * Closes the connection at index `at`, where 0 is the oldest. Without an index, it closes them
+   * all.
+   */
   cut(at?: number): void;
   /** Like `cut`, but with a TCP reset instead of an orderly close. */
   reset(): void;
-  /** Like `cut`, but keeps them open and forwards no more data. */
+  /** Like `cut`, but leaves the connections open and just stops forwarding data. */
   silence(at?: number): void;
-  /** The next this many connections are accepted, but never get a response. Each one lowers the count. */
+  /** How many of the next connections are accepted but never get a response. */
   connectionsToHang: number;
-  /** The bytes that were sent into silenced connections. A full buffer stops the count. */
+  /**
+   * How many bytes were sent into silenced connections. The count stops growing once the socket
+   * buffers are full.
+   */
   readonly swallowedBytes: number;
   /** New connections are refused while this many are open. There's no limit by default. */
   connectionsMax: number;
@@ -27,14 +36,14 @@ export interface TcpProxy extends AsyncDisposable {
    * delivering the responses.
    */
   loseAnswers(request: RegExp, count: number): void;
-  /** The number of answers that the server has sent and `loseAnswers` has dropped. */
+  /** The number of responses that `loseAnswers` has dropped. */
   lostAnswers: number;
   /** The number of round trips started across all connections. Pipelined requests count as one. */
   roundTrips: number;
   close(): Promise<void>;
 }
 
-/** `delayMs` applies to each direction. */
+/** Starts a proxy for the `target` port. `delayMs` is added in each direction. */
 export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<TcpProxy> {
   const pairs = new Set<readonly Socket[]>();
   const bytesAtSilence = new Map<Socket, number>();
@@ -66,10 +75,10 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       proxy.silence(pairs.size - 1);
       return;
     }
-    let answeredBytes = -1;
+    let responseBytes = -1;
     inbound.on('data', (chunk: Buffer) => {
-      if (outbound.bytesRead > answeredBytes) proxy.roundTrips++;
-      answeredBytes = outbound.bytesRead;
+      if (outbound.bytesRead > responseBytes) proxy.roundTrips++;
+      responseBytes = outbound.bytesRead;
       if (!losing?.count || !losing.request.test(chunk.toString('latin1'))) return;
       losing.count--;
       outbound

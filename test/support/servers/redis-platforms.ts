@@ -12,10 +12,10 @@ import { startRedis } from './redis.ts';
 type Server = { url: string } & AsyncDisposable;
 
 export interface Restrictions {
-  /** The commands that the server does not know, separated by spaces. */
+  /** The commands to disable, separated by spaces. */
   readonly without?: string;
   readonly notInScripts?: readonly string[];
-  /** Lua that changes `text`, the answer of `INFO` for `section`. */
+  /** Lua code that edits `text`, which holds the `INFO` response for `section`. */
   readonly changeInfo?: string;
   /** Lua that runs before each script. */
   readonly prelude?: string;
@@ -43,12 +43,12 @@ export const REDIS_PLATFORMS: readonly {
 }[] = [
   {
     name: 'Redis Cloud',
-    emulates: 'scripts cannot call INFO, which has fewer fields',
+    emulates: "scripts can't call INFO, and INFO has fewer fields",
     start: () => startRestricted(REDIS_CLOUD),
   },
   {
     name: 'Redis Cloud, Active-Active',
-    emulates: 'as Redis Cloud, and INFO has the section crdt',
+    emulates: 'the same as Redis Cloud, plus a crdt section in INFO',
     refusal: /Active-Active.*Use a database with a single primary/,
     start: () =>
       startRestricted({
@@ -58,12 +58,12 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'Upstash',
-    emulates: 'INFO tells nothing about replication or the process',
+    emulates: 'INFO has no details about replication or the process',
     start: () => startRestricted(UPSTASH),
   },
   {
     name: 'Upstash with eviction',
-    emulates: 'as Upstash, with the policy optimistic-volatile',
+    emulates: 'the same as Upstash, with the optimistic-volatile eviction policy',
     refusal: /optimistic-volatile.*noeviction/,
     start: () =>
       startRestricted({
@@ -73,7 +73,7 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'ElastiCache, MemoryDB and Azure Cache for Redis',
-    emulates: 'no CONFIG, ACL or other commands of an administrator',
+    emulates: 'no CONFIG, ACL, or other administrative commands',
     start: () => startRestricted({ without: `${ADMINISTRATION} ACL MODULE PSYNC SLAVEOF SYNC` }),
   },
   {
@@ -89,7 +89,7 @@ export const REDIS_PLATFORMS: readonly {
   },
   {
     name: 'Memorystore',
-    emulates: 'no CLIENT, CLUSTER, COMMAND, or commands of an administrator',
+    emulates: 'no CLIENT, CLUSTER, COMMAND, or administrative commands',
     start: () => startRestricted({ without: `${ADMINISTRATION} ACL CLIENT CLUSTER COMMAND` }),
   },
 ];
@@ -162,7 +162,10 @@ function createRewriter({ notInScripts = [], changeInfo = '', prelude = '' }: Re
   };
 }
 
-/** A word has one character for each byte. */
+/**
+ * Parses Redis commands into their arguments. They're decoded as Latin-1, so each character is one
+ * byte.
+ */
 async function* readCommands(chunks: AsyncIterable<Buffer>): AsyncGenerator<string[]> {
   let [text, count] = ['', 0];
   const words: string[] = [];

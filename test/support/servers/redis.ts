@@ -11,17 +11,17 @@ export interface Redis extends Daemon {
   readonly options: RedisOptions;
   /** Sends one command on a separate connection. */
   command(name: string, ...args: (string | number)[]): Promise<unknown>;
-  /** Starts it again after `kill()`, on the same port and files. */
+  /** Restarts the server after `kill()`, with the same port and files. */
   restart(): Promise<Redis>;
 }
 
 export interface RedisOptions {
   readonly program?: 'redis' | 'valkey';
-  /** Without it, no data survives a restart. */
+  /** Turns on the append-only file. Without it, no data survives a restart. */
   readonly appendFsync?: 'always' | 'everysec';
-  /** Starts it as the only node of a cluster, without slots. */
+  /** Starts the server in cluster mode, with no other nodes and no slots assigned. */
   readonly cluster?: boolean;
-  /** Of the default user. It is part of `url`. */
+  /** The default user's password, which is also included in `url`. */
   readonly password?: string;
   readonly args?: readonly string[];
 }
@@ -31,7 +31,8 @@ export async function startRedis(options: RedisOptions = {}): Promise<Redis> {
   const directory = freshDirectory('redis');
   return await serve({ directory, port: await freePort() }, options, [
     ...['--dir', directory, '--save', '', '--repl-diskless-sync-delay', '0'],
-    // A replica would otherwise leave a file that a restart loads.
+    // Load replication data without a file. Otherwise, a replica would leave a snapshot that it
+    // loads after a restart.
     ...['--repl-diskless-load', 'swapdb'],
     ...(appendFsync ? ['--appendonly', 'yes', '--appendfsync', appendFsync] : []),
     ...(password ? ['--masterauth', password] : []),
@@ -69,24 +70,26 @@ async function serve(
     ],
     // Redis accepts connections before it has loaded its file.
     ready: async () => (await command('PING')) === 'PONG',
-    // With SIGTERM, a primary waits for replicas that lag.
+    // Use SIGKILL, because SIGTERM makes a primary wait for lagging replicas.
     stopSignal: 'SIGKILL',
   });
   return { ...daemon, url, options, command, restart: () => serve(place, options, args) };
 }
 
 export interface Replica extends Redis {
-  /** It receives no more writes, while both sides believe that they are connected. */
+  /**
+   * Stops delivering writes to the replica, while both sides still think that they're connected.
+   */
   lag(): void;
-  /** Closes its connection to the primary, and refuses new ones. */
+  /** Closes the replica's connection to the primary, and keeps it from reconnecting. */
   cutOff(): void;
-  /** Ends `lag` or `cutOff`, and resolves when it has all earlier writes. */
+  /** Undoes `lag` or `cutOff`, and resolves once the replica has all earlier writes. */
   catchUp(): Promise<void>;
   bytesBehind(): Promise<number>;
   promote(): Promise<void>;
 }
 
-/** Resolves when the replica has the data of the primary. */
+/** Starts a replica, and resolves once it has the primary's data. */
 export async function startReplica(primary: Redis): Promise<Replica> {
   const server = await startRedis(primary.options);
   const proxy = await startProxy(primary.port);
@@ -111,7 +114,8 @@ export async function startReplica(primary: Redis): Promise<Replica> {
       if (proxy.target === undefined) proxy.cut();
       proxy.target = primary.port;
       await untilReply(server, ['INFO', 'replication'], 'master_link_status:up');
-      // After a full copy, the primary sends nothing until the replica has confirmed it.
+      // After a full sync, the primary sends nothing until the replica acknowledges it. Publish a
+      // message so that there's a new offset to wait for.
       await primary.command('PUBLISH', 'catch-up', '');
       const wanted = await offset(primary);
       await until('the replica has caught up', async () => (await offset(server)) >= wanted);
@@ -127,14 +131,19 @@ export async function startReplica(primary: Redis): Promise<Replica> {
 }
 
 export interface Sentinel extends Redis {
-  /** Of the primary. */
+  /** The name under which Sentinel monitors the primary. */
   readonly name: string;
   primaryPort(): Promise<number>;
-  /** Promotes a replica although the primary may be up. Resolves when Sentinel names the new primary. */
+  /**
+   * Promotes a replica, even if the primary is up. Resolves once Sentinel reports the new primary.
+   */
   failOver(): Promise<void>;
 }
 
-/** One Sentinel with a quorum of one; its `url` is for `connect`. Start the replicas first. */
+/**
+ * Starts one Sentinel with a quorum of one. You can pass its `url` to `connect`. Start any replicas
+ * before you call this.
+ */
 export async function startSentinel(
   primary: Redis,
   options: { readonly downAfterMs?: number; readonly password?: string } = {},
@@ -169,7 +178,7 @@ export async function startSentinel(
 }
 
 export interface RedisCluster extends AsyncDisposable {
-  /** Of the first node. */
+  /** The first node's URL. */
   readonly url: string;
   readonly nodes: readonly Redis[];
   owner(key: string): Promise<Redis>;
@@ -178,7 +187,7 @@ export interface RedisCluster extends AsyncDisposable {
   stop(): Promise<void>;
 }
 
-/** Three primaries. */
+/** Starts a Redis Cluster with three primaries. */
 export async function startRedisCluster(options: RedisOptions = {}): Promise<RedisCluster> {
   const nodes: Redis[] = [];
   for (const [from, to] of [
@@ -221,8 +230,9 @@ export async function startRedisCluster(options: RedisOptions = {}): Promise<Red
 }
 
 /**
- * The calls that took each path of the backend's script. Both paths call `TIME`, and only the general one `HSETNX`.
- * Opening a backend also calls `TIME`, which counts as one short call.
+ * Counts how many calls took the short path and the general path of the backend's Lua script. Both
+ * paths call `TIME`, but only the general one calls `HSETNX`. Opening a backend also calls `TIME`,
+ * so it counts as one short call.
  */
 export async function countPaths(...servers: Redis[]): Promise<{ short: number; general: number }> {
   const stats = (

@@ -14,7 +14,7 @@ export interface SeaweedFS extends Daemon {
 }
 
 const KEYS = { accessKeyId: 'test', secretAccessKey: 'secret', region: 'us-east-1' };
-/** Each of its parts needs a port, and another one for gRPC. */
+/** SeaweedFS's components. Each needs one HTTP port and one gRPC port. */
 const PARTS = ['master', 'volume', 'filer', 's3'];
 
 export async function startSeaweedFS(): Promise<SeaweedFS> {
@@ -32,7 +32,7 @@ export async function startSeaweedFS(): Promise<SeaweedFS> {
   const url = `http://127.0.0.1:${port}/bucket`;
   const sign = awsSigner(KEYS);
   const createBucket = async (): Promise<boolean> => {
-    // A request that comes too early may never be answered.
+    // Time out quickly, because a request that arrives during startup may never get a response.
     const signal = AbortSignal.timeout(1_000);
     const { ok } = await fetch(await sign(new Request(url, { method: 'PUT' })), { signal });
     return ok;

@@ -1,3 +1,5 @@
+/** Tests the helpers that start real servers. */
+
 import { describe, expect, it } from 'vitest';
 import { startNginx, startVarnish } from './cache.ts';
 import { installed } from './daemon.ts';
@@ -51,7 +53,7 @@ describe.skipIf(!installed('etcd'))('etcd (Debian)', () => {
 });
 
 describe.skipIf(!installed('nginx', 'varnishd'))('caches (Debian)', () => {
-  it('Varnish serves responses of nginx', async () => {
+  it('Varnish serves responses from an nginx origin', async () => {
     const nginx = await startNginx(
       ({ port }) => `server { listen 127.0.0.1:${port}; location / { return 200 "origin"; } }`,
     );

@@ -25,14 +25,14 @@ import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts'
 type Holder = 'alice' | 'bob';
 
 export interface WitnessProcess {
-  /** With its secret, for an adversary. */
+  /** The witness's key, including its secret, so that a test can impersonate it. */
   readonly key: SignerKey;
   readonly url: string;
   readonly port: number;
   readonly directory: string;
-  /** Exists only with `isThreshold`. */
+  /** The path of the witness's key share. The file only exists if `isThreshold` is set. */
   readonly shareFile: string;
-  /** Reads the policy file again. */
+  /** Starts the witness, which rereads the policy file each time. */
   start(env?: Readonly<Record<string, string>>): Promise<Daemon>;
   /** Sends SIGKILL. */
   kill(): Promise<void>;
@@ -41,9 +41,9 @@ export interface WitnessProcess {
 export interface WitnessProcesses extends AsyncDisposable {
   readonly policy: string;
   readonly policyFile: string;
-  /** `w1`, `w2` and so on. The liars come first. */
+  /** The witnesses, named `w1`, `w2`, and so on. Any `liars` come first. */
   readonly members: readonly WitnessProcess[];
-  /** Both may hold any lock. */
+  /** The keys of two holders, who are both allowed to hold any lock. */
   readonly keys: Readonly<Record<Holder, SignerKey>>;
   readonly keyFiles: Readonly<Record<Holder, string>>;
   /** Returns the `witnesses` option for a holder or a guard. */
@@ -55,12 +55,12 @@ export interface WitnessProcesses extends AsyncDisposable {
 }
 
 interface Options {
-  /** 3f + 1. @default 4 */
+  /** The number of witnesses. Tolerating f faulty ones takes 3f + 1. @default 4 */
   readonly count?: number;
-  /** So many are not started. The caller may answer in their place. */
+  /** How many witnesses to leave stopped, so that the test can respond in their place. */
   readonly liars?: number;
   readonly isThreshold?: boolean;
-  /** More lines of the policy. */
+  /** Returns extra lines to add to the policy. */
   readonly lines?: (witnesses: readonly VerifierKey[]) => readonly string[];
 }
 
@@ -150,13 +150,13 @@ export interface LeaseDraft {
   readonly claims: LeaseClaims;
   readonly request: string;
   readonly release: string;
-  /** That of the grant. */
+  /** The grant's private key. */
   readonly secret: KeyObject;
-  /** With the key of the grant. */
+  /** Signs a message with the grant's key. */
   sign(message: Uint8Array): Uint8Array;
 }
 
-/** The messages of a new grant, for a caller that delivers them itself. */
+/** Builds the messages for a new grant, for tests that send them to the witnesses by hand. */
 export function draftLease(
   holder: SignerKey,
   own: Partial<LeaseClaims> & { readonly lock: string },

@@ -15,7 +15,7 @@ import type { Notes } from './notes.ts';
 /** An empty database. */
 export interface Fixture<Tx> extends Notes<Tx> {
   commit(tx: Tx): Promise<unknown>;
-  /** The keys in the guard's table. */
+  /** Lists the keys in the guard's table of high-water marks. */
   listKeys(): Promise<string[]>;
 }
 
@@ -40,12 +40,12 @@ const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
   async 'nothing commits if a joined lock is lost'({ holdfast, locks, write, readAll }) {
-    const work = async (tx: unknown) => {
+    const callback = async (tx: unknown) => {
       await holdfast.withLock('b', () => write(tx, 'b', 'credit'), { tx });
       await locks.forceRelease('b', { reason: 'a test' });
       await pause(50);
     };
-    await assert.rejects(holdfast.withLock('a', work), { code: 'lock-lost' });
+    await assert.rejects(holdfast.withLock('a', callback), { code: 'lock-lost' });
     assert.deepEqual(await readAll(), {});
   },
   async "an application's fenced transaction blocks newer holders and rejects older ones"({
@@ -70,7 +70,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     for (const outer of [ended, {}, null])
       await assert.rejects(holdfast.fence(held(4), { tx: outer }), { code: 'invalid-argument' });
   },
-  async 'a mark is not weakened by a refused grant, or by one that names no session'({
+  async "a rejected grant or a grant without a session doesn't weaken the high-water mark"({
     holdfast,
     transaction,
   }) {
@@ -83,7 +83,11 @@ const COMMON: Cases<Fixture<unknown>> = {
     );
     await assert.rejects(holdfast.withFence(inSession('2'), nothing), { code: 'stale-token' });
   },
-  async 'unused marks are forgotten, and their tokens stay refused'({ holdfast, guard, listKeys }) {
+  async 'unused high-water marks are pruned, but their tokens are still rejected'({
+    holdfast,
+    guard,
+    listKeys,
+  }) {
     const clock = new ManualClock();
     await (await guard({ clock })).fence(held(7));
     await clock.advance(7_200_000);
@@ -95,7 +99,7 @@ const COMMON: Cases<Fixture<unknown>> = {
   },
 };
 
-/** The guard suite, the common cases, and the client's own. */
+/** Combines the guard suite, the common cases, and one client's own cases. */
 export function storeSuite<F extends Fixture<unknown>>(
   create: () => Promise<F>,
   own: Cases<F>,

@@ -1,7 +1,7 @@
 /** The databases that have a guard. */
 import type { Store } from './notes.ts';
 
-/** A process loads only the client that it uses. */
+/** Each store is imported lazily, so that a process only loads the client that it uses. */
 export const STORES = {
   postgres: async (): Promise<Store> => (await import('./postgres.ts')).store,
   mysql: async (): Promise<Store> => (await import('./mysql.ts')).store,

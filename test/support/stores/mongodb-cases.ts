@@ -43,7 +43,7 @@ export async function createMongooseFixture(url: string): Promise<MongooseFixtur
     readAll,
     listKeys,
     guard: (options) => createHoldfast(mongoose, options),
-    transaction: (work) => mongoose.connection.transaction(work),
+    transaction: (callback) => mongoose.connection.transaction(callback),
     read: async (session, name) => (await Note.findById(name).session(session))?.value,
     write: async (session, _id, value) =>
       await Note.updateOne({ _id }, { value }, { session, upsert: true }),
@@ -67,46 +67,49 @@ function failNext(client: MongoClient, command: string, data: object): Promise<u
 export const MONGO_CASES: Cases<MongoFixture> = {
   async 'operations that race with a rollback write nothing'({ holdfast, write, readAll }) {
     const writes: Promise<unknown>[] = [];
-    const work = (session: ClientSession) => {
+    const callback = (session: ClientSession) => {
       for (let ms = 0; ms < 30; ms++)
         writes.push(
           pause(ms)
             .then(() => write(session, `${ms}`, 'x'))
             .catch(() => {}),
         );
-      return pause(5).then(() => assert.fail('the work has failed'));
+      return pause(5).then(() => assert.fail('the callback failed'));
     };
-    await assert.rejects(holdfast.withLock('a', work), /the work has failed/);
+    await assert.rejects(holdfast.withLock('a', callback), /the callback has failed/);
     await Promise.all(writes);
     assert.deepEqual(await readAll(), {});
   },
-  async 'work that catches a failed operation commits nothing'({
+  async 'nothing commits if the callback catches the error from a failed operation'({
     holdfast,
     client,
     write,
     readAll,
   }) {
-    const work = async (session: ClientSession) => {
+    const callback = async (session: ClientSession) => {
       await write(session, 'a', 'x');
       await assert.rejects(
         client.db().collection<{ _id: string }>('notes').insertOne({ _id: 'a' }, { session }),
       );
       await assert.rejects(async () => write(session, 'b', 'x'));
     };
-    await assert.rejects(holdfast.withFence(held(1), work), {
+    await assert.rejects(holdfast.withFence(held(1), callback), {
       code: 'unavailable',
       outcome: 'rejected',
     });
     assert.deepEqual(await readAll(), {});
   },
-  async 'a lock cannot join a snapshot from before its last holder'({ holdfast, write }) {
-    const work = async (outer: ClientSession) => {
+  async "a lock can't join a transaction whose snapshot predates the lock's last holder"({
+    holdfast,
+    write,
+  }) {
+    const callback = async (outer: ClientSession) => {
       await holdfast.withLock('b', (session) => write(session, 'b', 'new'));
-      await holdfast.withLock('b', () => assert.fail('the work has run'), { tx: outer });
+      await holdfast.withLock('b', () => assert.fail('the callback ran'), { tx: outer });
     };
-    await assert.rejects(holdfast.withLock('a', work), { code: 'conflict' });
+    await assert.rejects(holdfast.withLock('a', callback), { code: 'conflict' });
   },
-  async 'an abort during a slow operation of the guard or of the work frees the mark'({
+  async 'aborting a call during a slow operation unlocks the high-water mark'({
     holdfast,
     client,
     write,
@@ -122,7 +125,7 @@ export const MONGO_CASES: Cases<MongoFixture> = {
       assert.ok(performance.now() - sinceMs < 10_000);
     }
   },
-  async 'a run commits once after a lost connection and an unconfirmed commit'({
+  async 'a scheduled run commits once despite a lost connection and an unconfirmed commit'({
     holdfast,
     client,
     read,
@@ -145,33 +148,33 @@ export const MONGO_CASES: Cases<MongoFixture> = {
       outcome: 'unknown',
     });
   },
-  async 'a server without a replica set and other clients are refused'() {
+  async 'rejects a server without a replica set, and unsupported client objects'() {
     await using server = await startMongo({ isStandalone: true });
     await using client = new MongoClient(server.url);
     await assert.rejects(createHoldfast(client.db()), {
       code: 'unsupported',
       message: /--replSet/,
     });
-    // @ts-expect-error: a client names no database for the marks
+    // @ts-expect-error: a MongoClient doesn't say which database to use
     await assert.rejects(createHoldfast(client), { code: 'unsupported', message: /client\.db/ });
     await assert.rejects(createHoldfast(new Mongoose()), { code: 'unsupported' });
   },
 };
 
 export const MONGOOSE_CASES: Cases<MongooseFixture> = {
-  async 'a document is saved again after a rollback'({ holdfast, Note, readAll }) {
+  async 'a document can be saved again after a rollback'({ holdfast, Note, readAll }) {
     const note = (await Note.create({ _id: 'a', value: 'old' })).set({ value: 'new' });
     const save = (session: mongo.ClientSession) => note.save({ session });
     await assert.rejects(
       holdfast.withLock('a', (session) =>
-        save(session).then(() => assert.fail('the work has failed')),
+        save(session).then(() => assert.fail('the callback failed')),
       ),
-      /the work has failed/,
+      /the callback has failed/,
     );
     await holdfast.withLock('a', save);
     assert.deepEqual(await readAll(), { a: 'new' });
   },
-  async "models can't leave the session to start their own transaction"({
+  async "models can't escape the callback's session by starting their own transaction"({
     holdfast,
     mongoose,
     Note,
@@ -190,7 +193,7 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     await create('c');
     assert.deepEqual(await readAll(), { b: 'x', c: 'x' });
   },
-  async 'models find the session by themselves only with transactionAsyncLocalStorage'({
+  async 'models only pick up the session automatically with transactionAsyncLocalStorage'({
     mongoose,
     locks,
     Note,
@@ -199,11 +202,11 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     await using holdfast = await createHoldfast(mongoose.connection, { locks });
     for (const isOn of [true, false]) {
       mongoose.set('transactionAsyncLocalStorage', isOn);
-      const work = () =>
-        Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the work has failed'));
+      const callback = () =>
+        Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the callback failed'));
       await assert.rejects(
-        holdfast.withLock('a', work),
-        isOn ? /the work has failed/ : /doesn't use the callback's session/,
+        holdfast.withLock('a', callback),
+        isOn ? /the callback has failed/ : /doesn't use the callback's session/,
       );
       assert.deepEqual(await readAll(), {});
     }

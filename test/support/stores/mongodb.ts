@@ -6,9 +6,9 @@ import type { Notes, Store } from './notes.ts';
 
 export async function mongoNotes(client: MongoClient): Promise<Notes<ClientSession>> {
   const notes = await client.db().createCollection<{ _id: string; value: string }>('notes');
-  const transaction: Notes<ClientSession>['transaction'] = (work) =>
+  const transaction: Notes<ClientSession>['transaction'] = (callback) =>
     client.withSession((session) =>
-      session.withTransaction(work, { writeConcern: { w: 'majority' } }),
+      session.withTransaction(callback, { writeConcern: { w: 'majority' } }),
     );
   return {
     guard: (options) => createHoldfast(client.db(), options),

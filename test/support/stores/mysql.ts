@@ -15,7 +15,7 @@ const WRITE = 'insert into notes values (?, ?) on duplicate key update value = ?
 
 export const store: Store = {
   async start({ cleanup }) {
-    // MySQL itself needs a download, which only experiments make.
+    // Tests use MariaDB, because MySQL has to be downloaded and only the proofs do that.
     let server = await startMysql(process.env.VITEST ? 'MariaDB' : 'MySQL');
     cleanup(() => server.stop());
     const connection = await createConnection(server.url);
@@ -42,11 +42,11 @@ export const store: Store = {
     });
     return {
       guard: (options) => createHoldfast(pool, options),
-      async transaction(work) {
+      async transaction(callback) {
         const tx = await pool.getConnection();
         try {
           await tx.beginTransaction();
-          const result = await work(tx);
+          const result = await callback(tx);
           await tx.commit();
           tx.release();
           return result;

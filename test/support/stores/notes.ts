@@ -11,14 +11,17 @@ export interface Notes<Tx = unknown> {
     Pick<Holdfast<Tx>, 'withFence' | 'fence' | keyof JobCalls<Tx> | 'close'> & {
       withLock<T>(
         name: string | readonly string[],
-        work: (tx: Tx) => T | PromiseLike<T>,
+        callback: (tx: Tx) => T | PromiseLike<T>,
         options?: object,
       ): Promise<T>;
     }
   >;
-  /** A transaction of the application, without the guard. */
-  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
-  /** `read` and `write` return promises, except on SQLite. Work for all databases chains them with `andThen`. */
+  /** Runs a transaction the way the application would, without the guard. */
+  transaction<T>(callback: (tx: Tx) => Promise<T>): Promise<T>;
+  /**
+   * `read` and `write` return promises, except on SQLite. To write a callback that works on every
+   * database, chain them with `andThen`.
+   */
   read(tx: Tx, name: string): string | undefined | Promise<string | undefined>;
   write(tx: Tx, name: string, value: string): unknown;
   /** Reads all notes at one moment. */

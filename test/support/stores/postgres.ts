@@ -15,7 +15,8 @@ export const store: Store = {
     return {
       address: server.url,
       async restart(whileDown) {
-        // Unlike SIGKILL, this crash also ends the backends, beside which no server would start.
+        // Crash with SIGQUIT, because SIGKILL would leave child processes running that keep a new
+        // server from starting.
         server.signal('SIGQUIT');
         await eventually(() => !existsSync(`/proc/${server.pid}`), 'the end of PostgreSQL');
         await whileDown?.(server.directory);
@@ -36,13 +37,13 @@ export const store: Store = {
     });
     return {
       guard: (options) => createHoldfast(pool, options),
-      async transaction(work) {
+      async transaction(callback) {
         // A lost connection fails the query too, but pg would crash the process if nobody listened.
         const ignore = () => {};
         const tx = (await pool.connect()).on('error', ignore);
         try {
           await tx.query('begin');
-          const result = await work(tx);
+          const result = await callback(tx);
           await tx.query('commit');
           tx.off('error', ignore).release();
           return result;

@@ -16,7 +16,7 @@ type Db = Database.Database;
 interface SqliteFixture extends Fixture<Db> {
   /** Opens a connection to the notes, and runs `setup` on it. */
   connect(setup?: string, options?: object): Db;
-  /** The same for a second file, which has no write-ahead log. */
+  /** Like `connect`, but for a second file that doesn't use a write-ahead log. */
   connectOther(setup?: string): Db;
 }
 
@@ -31,7 +31,7 @@ export function sqliteSuite(client: SqliteClient): SuiteCase[] {
   return [
     ...guardSuite({
       create: () => create().then((fixture) => ({ ...fixture, open: fixture.guard })),
-      lacks: { asyncCallback: 'work that awaits would keep all other writers out of the file' },
+      lacks: { asyncCallback: 'an async callback would block all other writers to the file' },
     }),
     ...Object.entries(CASES).map(([name, run]) => ({
       name,
@@ -71,13 +71,16 @@ function readSetting(database: Db, name: string): unknown {
   return Object.values(database.prepare(`pragma ${name}`).get()!)[0];
 }
 
-/** Runs `calls` while another connection writes in each turn of the event loop. It fails if it meets a lock. */
+/**
+ * Runs `calls` while another connection writes on every turn of the event loop, and fails if that
+ * connection ever finds the file locked.
+ */
 async function writeDuring(other: Db, calls: () => Promise<unknown>): Promise<void> {
   let isRunning = true;
   const write = async () => {
     for (; isRunning; await nextTurn()) other.exec('begin immediate; rollback');
   };
-  // Without a wait, the first lock shows as an error.
+  // Turn off waiting, so that any lock shows up as an error.
   other.exec('pragma busy_timeout = 0');
   const stop = () => {
     isRunning = false;
@@ -86,14 +89,14 @@ async function writeDuring(other: Db, calls: () => Promise<unknown>): Promise<vo
 }
 
 const CASES: Cases<SqliteFixture> = {
-  async 'work that returns a promise is rolled back at once, in every call'({
+  async 'every method immediately rolls back a callback that returns a promise'({
     holdfast,
     connect,
     readAll,
   }) {
     const other = connect('pragma busy_timeout = 0');
     const rests: Promise<unknown>[] = [];
-    const work = (tx: Db) => {
+    const callback = (tx: Db) => {
       tx.exec(INSERT);
       const rest = Promise.resolve().then(() => {
         other.exec('begin immediate; rollback');
@@ -102,19 +105,22 @@ const CASES: Cases<SqliteFixture> = {
       rests.push(rest);
       return rest.then(() => Promise.reject(new Error('no caller awaits this')));
     };
-    await assert.rejects(holdfast.withFence(held(1, 'b'), work), {
+    await assert.rejects(holdfast.withFence(held(1, 'b'), callback), {
       ...NOT_SYNCHRONOUS,
       outcome: 'rejected',
     });
-    await assert.rejects(holdfast.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
-    await assert.rejects(holdfast.withIdempotencyKey('o', work), NOT_SYNCHRONOUS);
+    await assert.rejects(holdfast.withLock('a', callback), {
+      ...NOT_SYNCHRONOUS,
+      outcome: 'rejected',
+    });
+    await assert.rejects(holdfast.withIdempotencyKey('o', callback), NOT_SYNCHRONOUS);
     await assert.rejects(
-      holdfast.schedule('s', YEARLY, work).triggerAndWait({ extra: true }),
+      holdfast.schedule('s', YEARLY, callback).triggerAndWait({ extra: true }),
       /must be synchronous/,
     );
     await assert.rejects(
       holdfast
-        .defineJob('j', (_, job) => job.saveCheckpoint(1, work), {
+        .defineJob('j', (_, job) => job.saveCheckpoint(1, callback), {
           retries: 0,
           initialCheckpoint: 0,
         })
@@ -122,7 +128,7 @@ const CASES: Cases<SqliteFixture> = {
       /must be synchronous/,
     );
     await assert.rejects(
-      holdfast.effect('e', () => 'paid', { payload: null, store: work }),
+      holdfast.effect('e', () => 'paid', { payload: null, store: callback }),
       NOT_SYNCHRONOUS,
     );
     assert.equal((await Promise.all(rests)).length, 6);
@@ -130,7 +136,9 @@ const CASES: Cases<SqliteFixture> = {
     assert.equal(await holdfast.effect('e', () => 'paid again', { payload: null }), 'paid');
     other.close();
   },
-  async 'a query that would start when it is awaited is refused, and never starts'({ holdfast }) {
+  async 'a callback that returns a lazy query is rejected, and the query never starts'({
+    holdfast,
+  }) {
     let starts = 0;
     // biome-ignore lint/suspicious/noThenProperty: query builders have this form
     const query: unknown = { then: (resolve: (count: number) => void) => resolve(++starts) };
@@ -144,7 +152,7 @@ const CASES: Cases<SqliteFixture> = {
     );
     assert.equal(starts, 0);
   },
-  async 'an async function is refused before the call of an effect, and before the first run'({
+  async 'an async callback is rejected before an effect makes its call or a schedule first runs'({
     holdfast,
   }) {
     let calls = 0;
@@ -160,18 +168,21 @@ const CASES: Cases<SqliteFixture> = {
     assert.equal(calls, 0);
     assert.throws(() => holdfast.schedule('s', YEARLY, async () => {}), NOT_SYNCHRONOUS);
   },
-  async 'a call cannot join a transaction, and its caller commits nothing'({ holdfast, readAll }) {
-    const work = (tx: Db) => {
+  async 'trying to join a transaction fails, and the outer call commits nothing'({
+    holdfast,
+    readAll,
+  }) {
+    const callback = (tx: Db) => {
       tx.exec(INSERT);
       void holdfast.withLock('b', nothing, { tx });
     };
-    await assert.rejects(holdfast.withLock('a', work), {
+    await assert.rejects(holdfast.withLock('a', callback), {
       code: 'invalid-argument',
       message: /can't join/,
     });
     assert.deepEqual(await readAll(), {});
   },
-  async 'statements and iterators fail after their work, and do not hinder its commit'({
+  async "leftover statements and iterators don't block the commit, and fail after the callback returns"({
     holdfast,
     readAll,
   }) {
@@ -187,14 +198,17 @@ const CASES: Cases<SqliteFixture> = {
     assert.throws(() => rows.next(), { code: 'closed' });
     assert.deepEqual(await readAll(), { a: 'x' });
   },
-  async 'nothing runs after SQLite has rolled back by itself'({ holdfast, readAll }) {
-    const work = (tx: Db) => {
+  async 'statements fail once SQLite has rolled the transaction back by itself'({
+    holdfast,
+    readAll,
+  }) {
+    const callback = (tx: Db) => {
       const insert = tx.prepare(`insert or rollback into notes values ('a', 'x')`);
       insert.run();
       assert.throws(() => insert.run(), /UNIQUE/);
       assert.throws(() => insert.run(), /SQLite rolled back/);
     };
-    await assert.rejects(holdfast.withLock('a', work), {
+    await assert.rejects(holdfast.withLock('a', callback), {
       code: 'invalid-argument',
       outcome: 'rejected',
     });
@@ -241,29 +255,33 @@ const CASES: Cases<SqliteFixture> = {
       assert.equal(await later, value);
     }
   },
-  async 'no turn of the event loop meets the lock of any call'({ holdfast, connect, write }) {
-    const work = (tx: Db) => write(tx, 'a', 'x');
+  async 'no method keeps the file locked across a turn of the event loop'({
+    holdfast,
+    connect,
+    write,
+  }) {
+    const callback = (tx: Db) => write(tx, 'a', 'x');
     await writeDuring(connect(), async () => {
       await holdfast.withLock(
         Array.from({ length: 100 }, (_, index) => `n${index}`),
-        work,
+        callback,
       );
       await assert.rejects(
         holdfast.withLock('a', () => pause(20)),
         NOT_SYNCHRONOUS,
       );
       await holdfast.fence(held(2, 'b'));
-      await assert.rejects(holdfast.withFence(held(1, 'b'), work), { code: 'stale-token' });
-      await holdfast.withIdempotencyKey('o', work, { lock: 'a' });
-      await holdfast.schedule('s', YEARLY, work).triggerAndWait({ extra: true });
+      await assert.rejects(holdfast.withFence(held(1, 'b'), callback), { code: 'stale-token' });
+      await holdfast.withIdempotencyKey('o', callback, { lock: 'a' });
+      await holdfast.schedule('s', YEARLY, callback).triggerAndWait({ extra: true });
       await holdfast
-        .defineJob('j', (_, job) => job.saveCheckpoint(1, work), { initialCheckpoint: 0 })
+        .defineJob('j', (_, job) => job.saveCheckpoint(1, callback), { initialCheckpoint: 0 })
         .enqueueAndWait(undefined, { id: 'a' });
-      await holdfast.effect('e', () => pause(5), { payload: null, store: work });
+      await holdfast.effect('e', () => pause(5), { payload: null, store: callback });
       await holdfast.jobs.list();
     });
   },
-  async 'a task that was running before the call never meets its lock'({
+  async 'a concurrent task in the same process never finds the file locked'({
     holdfast,
     transaction,
     write,
@@ -275,12 +293,12 @@ const CASES: Cases<SqliteFixture> = {
     await guarded;
     assert.deepEqual(await readAll(), { a: 'x', b: '30' });
   },
-  async 'a reader cannot write, and the next writer can'({ holdfast }) {
+  async "a read grant can't write, but the next write grant can"({ holdfast }) {
     const reader = { ...held(1), kind: 'read-write-lock', mode: 'read' } as const;
     await holdfast.withFence(reader, (tx) => assert.throws(() => tx.exec(INSERT), /readonly/));
     await holdfast.withFence(held(2), (tx) => void tx.exec(INSERT));
   },
-  async 'the waits for a writer and for a reader leave the event loop free, and end'({
+  async "waiting for another writer or reader doesn't block the event loop, and honors waitTimeout"({
     connectOther,
   }) {
     await using holdfast = await createHoldfast(connectOther);
@@ -302,7 +320,7 @@ const CASES: Cases<SqliteFixture> = {
       Promise.all([holdfast.fence(held(1)), pause(100).then(() => reader.close())]),
     );
   },
-  async 'a transaction of the application is fenced, if it is open on the same file'({
+  async "fence works in the application's own transaction, but only on the same file"({
     holdfast,
     connect,
     connectOther,
@@ -317,7 +335,7 @@ const CASES: Cases<SqliteFixture> = {
       tx.close();
     }
   },
-  async 'a job starts synchronously in a transaction of the application'({
+  async "enqueue is synchronous inside the application's own transaction"({
     connect,
     connectOther,
   }) {
@@ -333,19 +351,17 @@ const CASES: Cases<SqliteFixture> = {
       tx.close();
     }
   },
-  async 'an enqueue without tx survives the rollback of the work that has called it'({ holdfast }) {
+  async 'an enqueue without tx survives a rollback of the callback that called it'({ holdfast }) {
     const jobs = holdfast.defineJob('j');
     let starting: Promise<boolean> | undefined;
-    const work = () => {
+    const callback = () => {
       starting = jobs.enqueue(undefined, { id: 'a' }).then(({ created }) => created);
-      assert.fail('the work has failed');
+      assert.fail('the callback failed');
     };
-    await assert.rejects(holdfast.withLock('a', work), /the work has failed/);
+    await assert.rejects(holdfast.withLock('a', callback), /the callback has failed/);
     assert.deepEqual([await starting, (await jobs.get('a'))?.state], [true, 'waiting']);
   },
-  async 'the statements for jobs leave the event loop free while the file is busy'({
-    connectOther,
-  }) {
+  async "job queries don't block the event loop while the file is busy"({ connectOther }) {
     await using holdfast = await createHoldfast(connectOther);
     const jobs = holdfast.defineJob('j');
     const other = connectOther('begin exclusive');
@@ -357,7 +373,9 @@ const CASES: Cases<SqliteFixture> = {
     ]);
     assert.equal(await jobs.get('late'), undefined);
   },
-  async 'neither the opening function nor the work weakens the settings of the guard'({ connect }) {
+  async "neither the connection factory nor a callback can weaken the guard's SQLite settings"({
+    connect,
+  }) {
     await using holdfast = await createHoldfast(() => connect('pragma synchronous = off'));
     await holdfast.withFence(held(1), (tx) => {
       assert.equal(readSetting(tx, 'synchronous'), 3);
@@ -375,7 +393,7 @@ const CASES: Cases<SqliteFixture> = {
       tx.exec('pragma user_version = 2; pragma defer_foreign_keys = on; pragma table_info(notes)');
     });
   },
-  async 'the marks are found, whatever form the connection gives to rows and names'({
+  async 'the guard reads its tables correctly whatever row and column format the connection uses'({
     holdfast,
     connect,
   }) {
@@ -394,30 +412,34 @@ const CASES: Cases<SqliteFixture> = {
     );
     assert.equal((await odd.effects.list()).items.length, 1);
   },
-  async 'a save that changes no row fails the call'({ holdfast, connect, readAll }) {
+  async 'a call throws corrupt if saving the high-water mark changes no row'({
+    holdfast,
+    connect,
+    readAll,
+  }) {
     connect(
       'create trigger skip before insert on holdfast_marks begin select raise(ignore); end',
     ).close();
-    const work = (tx: Db) => void tx.exec(INSERT);
-    await assert.rejects(holdfast.withFence(held(1), work), { code: 'corrupt' });
+    const callback = (tx: Db) => void tx.exec(INSERT);
+    await assert.rejects(holdfast.withFence(held(1), callback), { code: 'corrupt' });
     assert.deepEqual(await readAll(), {});
   },
-  async 'a shared connection is refused, and stays as it was'({ connectOther }) {
+  async 'a shared connection is rejected without changing its settings'({ connectOther }) {
     const shared = connectOther('pragma busy_timeout = 1234');
     const describe = () =>
       ['busy_timeout', 'synchronous', 'schema_version'].map((name) => readSetting(shared, name));
     const before = describe();
-    const refusal = { code: 'invalid-argument', message: /its own SQLite connection/ };
+    const rejection = { code: 'invalid-argument', message: /its own SQLite connection/ };
     await assert.rejects(
       createHoldfast(() => shared),
-      refusal,
+      rejection,
     );
     // @ts-expect-error: the guard needs a dedicated connection
-    await assert.rejects(createHoldfast(shared), refusal);
+    await assert.rejects(createHoldfast(shared), rejection);
     assert.deepEqual(describe(), before);
     shared.close();
   },
-  async 'unsafe modes are refused, and their connections closed'({ connectOther }) {
+  async 'connections with unsafe settings are rejected and closed'({ connectOther }) {
     for (const setting of [
       'journal_mode = off',
       'journal_mode = memory',
@@ -448,9 +470,9 @@ const CASES: Cases<SqliteFixture> = {
     assert.equal(await holdfast.withFence(held(1), (tx) => readSetting(tx, 'synchronous')), 3);
     await holdfast.close();
   },
-  async 'another client is refused'() {
+  async 'an unsupported SQLite client is rejected'() {
     const foreign = () => ({ prepare() {}, exec() {}, close() {} });
-    // @ts-expect-error: this is no supported client
+    // @ts-expect-error: this isn't a supported client
     await assert.rejects(createHoldfast(foreign), { code: 'unsupported' });
   },
 };

@@ -1,4 +1,7 @@
-/** A program that runs one effect on a file with default settings. It prints its steps, so that strace shows them between the syncs. */
+/**
+ * A program that runs one effect on a file with default settings. It prints its steps, so that
+ * strace shows them between the syncs.
+ */
 import { writeSync } from 'node:fs';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import { loadSqlite } from './sqlite.ts';

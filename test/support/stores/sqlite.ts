@@ -27,10 +27,10 @@ export function sqliteNotes(open: () => Database.Database): Notes<Database.Datab
     'pragma journal_mode = wal; create table if not exists notes (name text primary key, value text)',
   );
   let last: Promise<unknown> = Promise.resolve();
-  const transact: Notes<Database.Database>['transaction'] = async (work) => {
+  const transact: Notes<Database.Database>['transaction'] = async (callback) => {
     own.exec('begin');
     try {
-      const result = await work(own);
+      const result = await callback(own);
       own.exec('commit');
       return result;
     } catch (error) {
@@ -39,10 +39,11 @@ export function sqliteNotes(open: () => Database.Database): Notes<Database.Datab
     }
   };
   return {
-    // Code for all databases cannot prove to the compiler that its work is synchronous here.
+    // The cast is needed because code that's shared by all databases can't prove to the compiler
+    // that its callbacks are synchronous.
     guard: async (options) => (await createHoldfast(open, options)) as Holdfast<Database.Database>,
-    transaction(work) {
-      const result = last.then(() => transact(work));
+    transaction(callback) {
+      const result = last.then(() => transact(callback));
       last = result.catch(() => {});
       return result;
     },
