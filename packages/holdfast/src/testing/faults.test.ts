@@ -1,3 +1,5 @@
+/** Tests the faults that `faultyBackend` injects into requests and streams. */
+
 import { expect, it } from 'vitest';
 import { turn } from '#support/waiting.ts';
 import {
@@ -47,7 +49,12 @@ it.each<[string, Verdict, string, string]>([
   ['loses its answer', dropResponse(10), '1', '1, unavailable unknown'],
   ['arrives twice', duplicate(), '2, answer', '2, answer'],
   ['arrives again later', repeatLate(10), '1, answer', '2, answer'],
-  ['arrives after its failure', arriveLate(10), '0, unavailable unknown', '1, unavailable unknown'],
+  [
+    'arrives after its caller has seen an error',
+    arriveLate(10),
+    '0, unavailable unknown',
+    '1, unavailable unknown',
+  ],
   ['is refused', failWith('no-space'), '0, no-space rejected', '0, no-space rejected'],
 ])('a request %s', async (_, verdict, first, later) => {
   const { backend, ask, after } = setUp();
@@ -67,7 +74,7 @@ it.each<[string, Verdict, string, string]>([
   expect([await after(0), await after(10), fault.hits]).toEqual([first, later, 1]);
 });
 
-it('a partition breaks streams and loses requests until it is uninstalled', async () => {
+it("a partition breaks streams and loses requests until it's uninstalled", async () => {
   const { backend, ask, follow, after } = setUp();
   follow();
   await after(0);

@@ -25,7 +25,10 @@ import type { Rule } from './verdicts.ts';
 export interface FaultyBackend extends Backend {
   /** Adds a fault injection rule. Rules are checked in the order you add them. @beta */
   inject(rule: Rule): InstalledFault;
-  /** Simulates a network partition between the client and the backend, until you uninstall the fault. Open streams break. */
+  /**
+   * Simulates a network partition between the client and the backend, until you uninstall the
+   * fault. Open streams break.
+   */
   partition(options?: PartitionOptions): InstalledFault;
   /** Breaks all running streams, like a lost connection. @internal */
   cutStreams(error?: HoldfastError): void;
@@ -35,7 +38,10 @@ export interface FaultyBackend extends Backend {
   calls(method?: BackendMethod): number;
 }
 
-/** Wraps a backend so that a test can inject faults for one client. Closing the wrapper closes `backend` too. */
+/**
+ * Wraps a backend so that a test can inject faults for one client. Closing the wrapper closes
+ * `backend` too.
+ */
 export function faultyBackend(backend: Backend, options: FaultOptions = {}): FaultyBackend {
   return new FaultyWrapper(backend, options);
 }

@@ -100,7 +100,7 @@ describe('testing jobs', () => {
       },
     );
 
-    test('follows a provider outage until the idempotentFor window closes', async () => {
+    test('keeps retrying an effect through a provider outage until idempotentFor runs out', async () => {
       const holdfast = await open();
       const charge = holdfast.defineJob('charge', (_, job) =>
         job.effect('charge', fail, { idempotentFor: '23h' }),
@@ -111,7 +111,7 @@ describe('testing jobs', () => {
       expect(await runJobs(holdfast, { advanceBy: '1h' })).toMatchObject({ inDoubt: 1 });
     });
 
-    test('stops at advanceBy, and otherwise names a job that repeats forever', async () => {
+    test('stops at advanceBy, and without it throws an error that names a job that repeats forever', async () => {
       const holdfast = await open();
       await holdfast
         .defineJob('poll', (_, job) => job.snooze('1h'))

@@ -1,4 +1,6 @@
-/** Runs job handlers in a test, without waiting for delays or backoff. See docs/guides/testing.md. */
+/**
+ * Runs job handlers in a test, without waiting for delays or backoff. See docs/guides/testing.md.
+ */
 import { randomId } from '../base/node/system.ts';
 import type { AsJson, Job, JobCalls, JobOptions, RunDueJobsResult } from '../jobs/calls.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
@@ -16,11 +18,17 @@ export interface RunAttemptOptions<Payload, Checkpoint> extends Pick<JobOptions,
 
 /** Options for `runJobs`. @beta */
 export interface RunJobsOptions {
-  /** Skips ahead exactly this far, and runs the jobs and scheduled runs that become due in that time. By default, it skips until no job is left. */
+  /**
+   * Skips ahead exactly this far, and runs the jobs and scheduled runs that become due in that
+   * time. By default, it skips until no job is left.
+   */
   readonly advanceBy?: Duration | undefined;
 }
 
-/** Without `advanceBy`, a job that keeps snoozing or enqueuing itself would otherwise never let the call return. */
+/**
+ * Without `advanceBy`, a job that keeps snoozing or enqueuing itself would otherwise never let the
+ * call return.
+ */
 const SKIPS_MAX = 200;
 
 /**
@@ -97,7 +105,7 @@ export async function runJobs(
       );
     for (const name of Object.keys(total) as (keyof typeof total)[]) total[name] += counts[name];
     const next = await calendar.findNext(nowMs);
-    // A schedule never ends, so it only counts if the test has said how far to go.
+    // A schedule always has another run, so only skip to it if `advanceBy` limits how far to go.
     const nextRunMs = advanceBy === undefined ? Infinity : await calendar.findNextRun(nowMs);
     const nextMs = Math.min(next?.dueAtMs ?? Infinity, nextRunMs, untilMs);
     if (nextMs === Infinity || nowMs >= untilMs) return total;

@@ -1,3 +1,5 @@
+/** Tests `PausableClock`. */
+
 import { describe, expect, it } from 'vitest';
 import { ManualClock } from '../base/clock.ts';
 import { PausableClock } from './pausable-clock.ts';
@@ -47,7 +49,7 @@ describe('a pausable clock', () => {
     expect(fired).toEqual(['first']);
   });
 
-  it('runs fast or slow within the declared drift, and its timers with it', () => {
+  it('runs fast or slow within driftMax, and fires its timers at the same rate', () => {
     const base = new ManualClock();
     const clock = new PausableClock(base, { driftMax: 0.1, rate: 1.1 });
     const fired: number[] = [];

@@ -12,7 +12,7 @@ interface Timer {
   readonly atMs: number;
   readonly order: number;
   readonly wake: () => void;
-  /** The timer became due during a pause. */
+  /** Whether the timer became due during a pause. */
   late: boolean;
   cancel: () => void;
 }

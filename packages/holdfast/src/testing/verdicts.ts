@@ -102,8 +102,8 @@ export function onMethod(method: BackendMethod, verdict: Verdict, nth?: number):
 }
 
 /**
- * A rule for the call with this number, counted over all methods. Useful to inject a fault at every
- * position.
+ * Creates a rule that applies `verdict` to one call, counting calls to all methods. Use it to
+ * inject a fault at every position in turn.
  */
 export function onCall(number: number, verdict: Verdict): Rule<CallNumbers> {
   return (call) => (call.number === number ? verdict : undefined);

@@ -21,7 +21,10 @@ type Observation = Operation<Check, unknown>;
 const SESSIONS = 4;
 const STEPS = 7;
 
-/** Throws at the first history that is not linearizable. Returns the number of calls that overlapped an earlier one. */
+/**
+ * Throws at the first history that is not linearizable. Returns the number of calls that overlapped
+ * an earlier one.
+ */
 export async function checkConcurrentHistories(options: HistoryOptions): Promise<number> {
   let overlaps = 0;
   await forEachHistory({ parallel: 1, ...options }, async (store, random) => {

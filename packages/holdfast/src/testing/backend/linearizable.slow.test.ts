@@ -1,3 +1,5 @@
+/** Tests the linearizability checker on histories of reads and writes to one register. */
+
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
@@ -5,7 +7,7 @@ import { checkLinearizable, type Operation, type SequentialModel } from './linea
 type Input = { readonly kind: 'read' } | { readonly kind: 'write'; readonly value: number };
 type Output = { readonly value?: number };
 
-/** A register with a number, initially 0. */
+/** A register that holds a number, which starts at 0. */
 const register: SequentialModel<number, Input, Output> = {
   initial: 0,
   step: (state, input, output) => {
@@ -42,7 +44,7 @@ describe('histories with a known result', () => {
     expect(verdict(write(1, 0, 1), read(1, 2, 3), write(2, 4, 5), read(2, 6, 7))).toBe(true);
   });
 
-  it('accepts the old and the new value during a write', () => {
+  it('accepts a read of either the old or the new value during a write', () => {
     expect(verdict(write(1, 0, 10), read(0, 1, 2), read(1, 3, 4))).toBe(true);
     expect(verdict(write(1, 0, 10), read(1, 1, 2), read(1, 3, 4))).toBe(true);
   });
@@ -55,12 +57,12 @@ describe('histories with a known result', () => {
     expect(verdict(write(1, 0, 1), read(0, 2, 3))).toBe(false);
   });
 
-  it('refuses a value that was never written, and a lost update', () => {
+  it('rejects a read of a value that was never written or was already overwritten', () => {
     expect(verdict(read(7, 0, 1))).toBe(false);
     expect(verdict(write(1, 0, 1), write(2, 2, 3), read(1, 4, 5))).toBe(false);
   });
 
-  it('accepts that a write with unknown outcome takes effect early, late or never, but only once', () => {
+  it('lets a write with an unknown outcome take effect early, late, or never, but not twice', () => {
     expect(verdict(lostWrite(1, 0), read(0, 1, 2))).toBe(true);
     expect(verdict(lostWrite(1, 0), read(0, 1, 2), read(1, 3, 4))).toBe(true);
     expect(verdict(lostWrite(1, 5), read(1, 1, 2))).toBe(false);

@@ -50,7 +50,7 @@ export function checkLinearizable<State, Input, Output>(
 
 interface Frame<State> {
   readonly state: State;
-  /** Operations that may come next. `tried` of them have been tried. */
+  /** The operations that may come next. The first `tried` of them have already been tried. */
   readonly candidates: readonly number[];
   tried: number;
 }
@@ -112,7 +112,8 @@ class Search<State, Input, Output> {
   #candidates(): readonly number[] {
     const open: number[] = [];
     let firstReturn = Infinity;
-    // The list is sorted by call time, so the loop stops at the first call after the earliest return.
+    // The list is sorted by call time, so the loop stops at the first call after the earliest
+    // return.
     for (const index of this.#remaining) {
       const operation = this.#operations[index]!;
       if (operation.callMs > firstReturn) break;
@@ -131,7 +132,8 @@ class Search<State, Input, Output> {
   }
 
   #untake(): void {
-    // Recorded only when backtracking, so that a search without backtracking copies nothing.
+    // Only save the longest order when backtracking, so that a search that never backtracks doesn't
+    // have to copy it.
     if (this.#order.length > this.#longest.length) this.#longest = [...this.#order];
     const index = this.#order.pop()!;
     this.#remaining.restore(index);

@@ -34,7 +34,7 @@ class TokenMap {
     this.#toBackend.set(machineToken, token);
   }
 
-  /** An unknown token matches nothing. */
+  /** Returns -1 for an unknown token, so that it doesn't match anything. */
   toMachine(name: string, token: Token): Token {
     return token === 0 ? 0 : (this.#toMachine.get(name)?.get(token) ?? -1);
   }

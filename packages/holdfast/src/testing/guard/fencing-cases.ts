@@ -114,7 +114,7 @@ export const FENCING_CASES: readonly Case[] = [
   ...(['older', 'newer'] as const).flatMap((first) =>
     [false, true].map(
       (hasMark): Case => ({
-        name: `no update is lost if the ${first} holder pauses after its read, ${hasMark ? 'with' : 'without'} an earlier mark`,
+        name: `no update is lost if the ${first} holder pauses after its read, ${hasMark ? 'with' : 'without'} an existing high-water mark`,
         needs: ['ordering', 'asyncCallback'],
         run: (scene) => overlap(scene, first, hasMark),
       }),
@@ -203,8 +203,8 @@ async function takeOver(
 }
 
 /**
- * Odd rounds wait for a fraction of a write. Even rounds wait for microtasks instead, because an
- * in-memory store never yields to timers.
+ * Varies when the newer holder arrives. Odd rounds wait for a fraction of a write's duration. Even
+ * rounds wait for microtasks instead, because an in-memory store never yields to timers.
  */
 async function waitForOffset(round: number, writeMs: number): Promise<void> {
   if (round % 2 === 1) await sleep(systemClock, (writeMs * (round % 5)) / 5);
@@ -247,7 +247,10 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
   await scene.expectRejection(older);
 }
 
-/** Each call appends its index, and has a newer token than the calls before it. */
+/**
+ * Checks that the calls took effect in token order and that none was lost. Each call appends its
+ * index, and has a newer token than the calls before it.
+ */
 async function expectOrder(scene: Scene, calls: readonly Promise<unknown>[]): Promise<void> {
   const results = await Promise.allSettled(calls);
   await calls.at(-1);
