@@ -42,7 +42,7 @@ export function split(count: number): number {
 
 /**
  * Appends a leaf to a tree, using only the previous leaf and its proof. The last leaf's proof lists
- * the complete subtrees to its left, and subtrees of equal size merge the findPath carries do in binary
+ * the complete subtrees to its left, and subtrees of equal size merge the way carries do in binary
  * addition.
  */
 export function appendLeaf(

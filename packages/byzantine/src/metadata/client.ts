@@ -85,7 +85,7 @@ export async function commitChanges(
         { origin: call.log.origin, previous, changes },
         holder.certification,
       );
-      // A commit without changes is only a fence, so it's safe to repeat and is never in doubt.
+      // A commit without changes is only a fence, so it's safe to retry and is never in doubt.
       isInDoubt = changes.length > 0;
       state = await retry(call, 'the sequencer', async () => {
         const response = await askSequencer(call, { commit });

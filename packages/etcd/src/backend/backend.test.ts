@@ -128,7 +128,7 @@ test("rejecting one operation doesn't affect the others in the same transaction"
   const { apply, faults, expectLateCopiesToDoNothing } = await setUp();
   faults.push('lose the request');
   expect(
-    await apply(lockRequest(1, 'a'), write('k'.retry(2_000_000), 'x'), write('b', 'x')),
+    await apply(lockRequest(1, 'a'), write('k'.repeat(2_000_000), 'x'), write('b', 'x')),
   ).toEqual(['requested', 'request-too-large', 'written']);
   await expectLateCopiesToDoNothing();
 });

@@ -21,7 +21,7 @@ export interface Description extends Partial<Identity> {
   readonly sinceMs?: number | undefined;
   /**
    * When the request acquired the lock. Every rewrite of a description sets this, because only
-   * holders are rewritten. It starts out unset, even if the lock was free.
+   * holders are rewritten. It stays unset if the request never had to wait.
    */
   readonly heldSinceMs?: number | undefined;
 }
