@@ -14,7 +14,7 @@ import {
 import { withBackend } from '../test/experiments/support/backends.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { PROGRAM } from './console/designs.ts';
-import type { Work } from './support/lock-client.ts';
+import type { Workload } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';
 
 const SERVERS = { postgres: startPostgres, redis: startRedis };
@@ -27,7 +27,8 @@ export const experiment: Experiment = {
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const backend = String(context.options.backend ?? 'postgres');
-    // Without the proxy of the experiments, which would add to every cycle.
+    // Start the server directly. The fault-injection tests put a proxy in front, which would slow
+    // down every cycle.
     await using server = await SERVERS[backend as keyof typeof SERVERS]?.();
     return await withBackend(context, server?.url ?? backend, ({ url }, inner) =>
       measure(inner, url, backend),
@@ -40,11 +41,18 @@ async function measure(context: Context, url: string, backend: string): Promise<
   const note = noteIn(results, context);
   const locks = await openClient(context, url, { ttl: '1m' });
   const address = await startConsole(context, url);
-  /** A round must be long enough for a summary and a survey. */
-  const compare = async (name: string, roundMs: number, work: Work = {}): Promise<boolean> => {
+  /**
+   * Compares throughput with and without an open console. `roundMs` must be long enough for the
+   * client to write a summary and the console to scan the locks.
+   */
+  const compare = async (
+    name: string,
+    roundMs: number,
+    workload: Workload = {},
+  ): Promise<boolean> => {
     const [without, watched] = await new Clients(context, PROGRAM, roundMs).compare([
-      { ...work, clients: 4, design: 'unwatched', url },
-      { ...work, clients: 4, design: 'watched', url: `${url} ${address}` },
+      { ...workload, clients: 4, design: 'unwatched', url },
+      { ...workload, clients: 4, design: 'watched', url: `${url} ${address}` },
     ]);
     note(`${name}: without console and summaries, cycles/s`, without!.perSecond);
     return (
@@ -69,7 +77,7 @@ async function timeFirstScreen(context: Context, url: string): Promise<number> {
   const page = await openBrowser(context);
   const timesMs: number[] = [];
   while (timesMs.length < 3) {
-    // A new console has no survey to share.
+    // Start a new console each time, so that it can't reuse an earlier scan of the locks.
     const address = await startConsole(context, url);
     const beganMs = performance.now();
     await page.goto(address);

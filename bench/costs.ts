@@ -43,7 +43,9 @@ export const experiment: Experiment = {
   },
 };
 
-/** TypeScript, SQL and Lua, without tests and the testing kit. */
+/**
+ * Counts the lines of TypeScript, SQL, and Lua in a folder, excluding tests and testing utilities.
+ */
 function countLines(folder: string): number {
   return listFiles(folder)
     .filter((path) => /\.(ts|sql|lua)$/.test(path) && !/\.test\.ts$|\/testing\//.test(path))
@@ -56,7 +58,10 @@ function listFiles(folder: string): string[] {
     .map(({ parentPath, name }) => join(parentPath, name));
 }
 
-/** Begins one TTL after the last lock, when the client has ended its session. */
+/**
+ * Returns an idle client's queries per second. It starts counting one TTL after the last lock, once
+ * the client has closed its session.
+ */
 async function measureIdleQueries(connectionString: string): Promise<number> {
   let queries = 0;
   const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
@@ -65,7 +70,7 @@ async function measureIdleQueries(connectionString: string): Promise<number> {
   await using locks = await connect(pool);
   await locks.withLock('idle', () => {});
   await pause(TTL_MS_DEFAULT);
-  if (queries === 0) throw new Error('the queries of the lock were not counted');
+  if (queries === 0) throw new Error("The lock's queries weren't counted.");
   queries = 0;
   await pause(IDLE_S * 1_000);
   return queries / IDLE_S;

@@ -1,10 +1,10 @@
 /**
- * Compares lock cycles (acquire and release, one lock for each worker) of our client and of npm
- * `etcd3` on the same etcd, in alternating rounds.
+ * Compares lock cycles (acquire and release) in Holdfast and the `etcd3` package. They take turns
+ * on the same etcd server, and each worker has its own lock.
  *
- * Both clients are used as documented. `etcd3` grants a lease for every lock and revokes it to
- * release. Our client keeps one lease and needs two transactions, which it batches with those of
- * other locks. The third contender sends two bare transactions without batching.
+ * Both clients are used as documented. `etcd3` creates a lease for every lock and revokes it to
+ * release. Holdfast keeps one lease and needs two transactions per cycle, which it batches across
+ * locks. A third variant sends those two transactions directly, without batching.
  */
 
 import { Etcd3 } from 'etcd3';
@@ -28,7 +28,7 @@ const RATIO_MIN = { 1: 1, 64: 10 };
 const ROUNDS = 3;
 const OURS = 'holdfast';
 const THEIRS = 'etcd3';
-const HAND_OVERS = 200;
+const HANDOFFS = 200;
 
 export const experiment: Experiment = {
   about: 'compares locks on a real etcd with the etcd3 package, 1 and 64 at a time',
@@ -69,7 +69,7 @@ export const experiment: Experiment = {
       );
     }
     for (const length of WAITERS) {
-      const ms = await measureHandOver(url, length);
+      const ms = await measureHandoff(url, length);
       results[`handoff with ${length} waiters, median ms`] = Number(ms.toFixed(2));
     }
     const meetsTargets = AT_ONCE.every(
@@ -98,8 +98,11 @@ function theirs(context: Context, server: Etcd): Cycle {
   };
 }
 
-/** The median time from a release until the next waiter has the lock, while `length` lock requests of another client wait. */
-async function measureHandOver(url: string, length: number): Promise<number> {
+/**
+ * Returns the median time between a release and the next waiter getting the lock, with `length`
+ * waiters in the queue.
+ */
+async function measureHandoff(url: string, length: number): Promise<number> {
   await using first = await connect(url);
   await using others = await connect(url);
   const name = `queue-${length}`;
@@ -107,8 +110,9 @@ async function measureHandOver(url: string, length: number): Promise<number> {
   const join = () => others.acquire(name).catch(() => undefined);
   const waiters = Array.from({ length }, join);
   const timesMs: number[] = [];
-  while (timesMs.length < HAND_OVERS) {
-    // Batches keep their order, so all waiters have joined when this write is answered.
+  while (timesMs.length < HANDOFFS) {
+    // A client's operations run in order, so all waiters have joined by the time this write
+    // completes.
     await others.counter(name).add(1);
     const fromMs = performance.now();
     void grant.release();
@@ -116,5 +120,5 @@ async function measureHandOver(url: string, length: number): Promise<number> {
     timesMs.push(performance.now() - fromMs);
     waiters.push(join());
   }
-  return timesMs.sort((a, b) => a - b)[HAND_OVERS >> 1]!;
+  return timesMs.sort((a, b) => a - b)[HANDOFFS >> 1]!;
 }

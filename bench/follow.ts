@@ -10,7 +10,9 @@ import { SOURCE_FLAGS } from '../scripts/source.mjs';
 import { ask, nextMessage, quantile } from '../test/experiments/support/child.ts';
 
 const ROUNDS = 15;
-/** Two processes of the same program can differ by several percent, so the rounds use several pairs. */
+/**
+ * How many pairs of processes to use. Two runs of the same program can differ by several percent.
+ */
 const PAIRS = 5;
 const OUTSIDE_RATIO_MAX = 1.05;
 
@@ -58,7 +60,7 @@ async function compare(
   const outside = median((one) => one.outside.processorUs / one.plain.processorUs);
   const results = {
     [`${version}: without the option, µs`]: median(({ plain }) => plain.processorUs),
-    [`${version}: outside any work, ratio`]: outside,
+    [`${version}: outside any callback, ratio`]: outside,
     [`${version}: followed read, ratio`]: median(
       ({ within, plain }) => within.processorUs / plain.processorUs,
     ),

@@ -35,7 +35,7 @@ interface Pair {
   readonly name: string;
   readonly plain: Cycle;
   readonly guarded: Cycle;
-  /** Describes the plain write. */
+  /** A description of the unguarded write that's used as the baseline. */
   readonly against: string;
 }
 
@@ -77,7 +77,7 @@ export const experiment: Experiment = {
   },
 };
 
-/** The median rate of three rounds, after a warm-up. */
+/** Returns each write's median rate over three rounds, after a warm-up. */
 async function measureInTurns(
   writes: readonly Cycle[],
   atOnce: number,
@@ -111,7 +111,7 @@ async function postgres(context: Context): Promise<Pair[]> {
   const update = (tx: pg.PoolClient, table: string, i: number): Promise<unknown> =>
     tx.query(`update ${table} set n = n + 1 where id = $1`, [i]);
   const plain: Cycle = (i) => within((tx) => update(tx, 't', i));
-  // As with `withLock`, each transaction has a new token.
+  // Use a new token for each transaction, as `withLock` does.
   let token = 0;
   const guarded = (table: string): Cycle => {
     return (i) => {
@@ -142,7 +142,7 @@ function mongodb(context: Context): Promise<Pair[]> {
 async function openNotes(context: Context, name: StoreName): Promise<Notes> {
   if (name === 'sqlite') {
     const folder = await mkdtemp(`${context.scratch}/sqlite-`);
-    // The plain commit must be as durable as that of the guard.
+    // Make the unguarded commit just as durable as the guarded one.
     return sqliteNotes(() => new Database(`${folder}/notes.db`).exec('pragma synchronous = full'));
   }
   const store = await STORES[name]();
@@ -156,7 +156,7 @@ async function pairTransactions(context: Context, name: StoreName): Promise<Pair
   context.cleanup(() => guard.close());
   let count = 0;
   const update = (i: number) => (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
-  // As with `withLock`, each transaction has a new token.
+  // Use a new token for each transaction, as `withLock` does.
   const guarded: Cycle = (i) => {
     const lock = `r${i}`;
     const grant = { lock, token: ++count, holder: 'bench', sessionId: '1', backendId: 'a' };
@@ -179,7 +179,10 @@ async function checkpoints(context: Context): Promise<Pair[]> {
   return pairs;
 }
 
-/** Both sides keep their locks throughout, so that only the transactions are measured. */
+/**
+ * Compares saving a job's checkpoint with a guarded transaction. Both hold their locks the whole
+ * time, so only the transactions are measured.
+ */
 async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> {
   const notes = await openNotes(context, name);
   context.cleanup(() => notes.close());
@@ -300,7 +303,7 @@ function poster(url: string): Cycle {
   return async (i) => {
     const response = await fetch(`${url}/r${i}`, init);
     await response.arrayBuffer();
-    if (response.status !== 200) throw new Error(`${url} answered ${response.status}`);
+    if (response.status !== 200) throw new Error(`${url} responded with ${response.status}`);
   };
 }
 
@@ -359,8 +362,8 @@ async function line(
     await once(socket, 'data');
   }
   return async () => {
-    const answered = once(socket, 'data');
+    const responded = once(socket, 'data');
     socket.write('x\n');
-    await answered;
+    await responded;
   };
 }

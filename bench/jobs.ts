@@ -29,7 +29,7 @@ interface Row {
   readonly mode?: string;
 }
 
-/** A figure of one row, or its ratio to the same figure of another row. */
+/** A measurement from the row `of`. If `over` is set, it's divided by that row's measurement. */
 interface Metric {
   readonly name: string;
   readonly figure: keyof Figures;
@@ -158,7 +158,10 @@ function meetsTarget({ min = 0, max = Infinity }: Metric, value: number): boolea
   return value >= min && value <= max;
 }
 
-/** Installs the built library and the newest peers. Returns their versions. */
+/**
+ * Installs Holdfast and the latest competing libraries in a scratch project. Returns their
+ * versions.
+ */
 async function install({ scratch: project, options }: Context): Promise<Record<string, string>> {
   const { pack } = await import(resolve('scripts/packed.mjs'));
   const library = options.library ? resolve(String(options.library)) : await pack();
@@ -172,7 +175,7 @@ async function install({ scratch: project, options }: Context): Promise<Record<s
   return Object.fromEntries(PACKAGES.map((name) => [name, readVersion(name)]));
 }
 
-/** Each side gets a new process and a new database. */
+/** Runs each row once, in a new process with a new database. */
 async function runRound(
   { scratch, log, options }: Context,
   rows: readonly Row[],

@@ -18,12 +18,12 @@ import { WAITERS } from './support/lock-clients.ts';
 import { measureOneLock, type OneLock } from './support/one-lock.ts';
 
 const OUTSTANDING = [1, 64, 512];
-const HANDOVERS = 80;
-const HANDOVER_TURNS = 4;
+const HANDOFFS = 80;
+const HANDOFF_TURNS = 4;
 const TTL_MS = 60_000;
 const TURNS = 8;
 
-/** The part of redlock 4 that is used; it brings no types. */
+/** The parts of redlock 4's API that we use. The package doesn't include types. */
 interface RedlockLock {
   unlock(): Promise<void>;
 }
@@ -47,7 +47,7 @@ export const experiment: Experiment = {
     ];
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
-    // Warm-up: the first second includes compilation.
+    // Warm up first, so that JIT compilation isn't measured.
     for (const run of contenders) await measure(64, 1_000, run);
     for (const outstanding of OUTSTANDING) {
       const [ours, theirs] = await inTurns(outstanding, ms, contenders);
@@ -58,11 +58,12 @@ export const experiment: Experiment = {
         `${outstanding} at a time, cycles/s (median): ${format(ours!)}, redlock ${format(theirs!)}`,
       );
     }
-    const handovers = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
-    for (let turn = 0; turn < HANDOVER_TURNS; turn++) {
-      for (const [length, times] of handovers) times.push(...(await handover(backend, length)));
+    const handoffs = new Map(WAITERS.map((length): [number, number[]] => [length, []]));
+    for (let turn = 0; turn < HANDOFF_TURNS; turn++) {
+      for (const [length, times] of handoffs)
+        times.push(...(await measureHandoffs(backend, length)));
     }
-    for (const [length, times] of handovers) {
+    for (const [length, times] of handoffs) {
       const medianMs = quantile(times, 0.5);
       results[`handoff with ${length} waiters, median ms`] = medianMs;
       context.log(`handoff with ${length} waiters: median ${medianMs} ms`);
@@ -120,9 +121,7 @@ interface Measured {
   readonly p99Ms: number;
 }
 
-/**
- * Runs the contenders in alternating turns, so that other load on the machine affects all alike.
- */
+/** Alternates between the contenders, so that other load on the machine affects them equally. */
 async function inTurns(
   outstanding: number,
   ms: number,
@@ -183,10 +182,10 @@ function record(into: Record<string, number>, outstanding: number, measurement: 
 }
 
 /**
- * Measures the time from the call of `release` until the next waiter has its grant. The queue is
- * refilled between handovers, outside the measured time.
+ * Measures the time from calling `release` until the next waiter has the lock. The queue is
+ * refilled between handoffs, and that isn't timed.
  */
-async function handover(backend: Backend, length: number): Promise<number[]> {
+async function measureHandoffs(backend: Backend, length: number): Promise<number[]> {
   const clients = Array.from(
     { length: length + 1 },
     (_, i) => new LockClient(backend, { ttl: TTL_MS * 10, holder: `w${i}` }),
@@ -203,14 +202,15 @@ async function handover(backend: Backend, length: number): Promise<number[]> {
       .then(({ release }): Turn => ({ client, release, atMs: performance.now() }))
       .catch(() => undefined)
       .finally(() => controllers.delete(controller));
-    // A session's requests keep their order, so this answer shows that it has joined.
+    // A session's requests run in order, so once this returns, the request above has joined the
+    // queue.
     await client.tryAcquire('queue');
     return { grant };
   };
   const queue: Promise<Turn | undefined>[] = [];
   for (const client of clients) queue.push((await join(client)).grant);
   let holder = await queue.shift();
-  while (holder && times.length < HANDOVERS) {
+  while (holder && times.length < HANDOFFS) {
     const releasedAt = performance.now();
     const releasing = holder.release();
     const next: Turn | undefined = await queue.shift();
@@ -252,7 +252,7 @@ async function startRedlock(context: Context): Promise<Redlock> {
     await exited;
   });
   const redis = new Redis({ port, host: '127.0.0.1', retryStrategy: () => 50 });
-  // The client retries refused connections until the server listens.
+  // Ignore connection errors, because the client keeps retrying until the server is listening.
   redis.on('error', () => {});
   context.cleanup(() => redis.disconnect());
   await redis.ping();

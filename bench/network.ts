@@ -5,7 +5,7 @@
  */
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
-import { CALLERS, CALLS, type Call, newName, type Side } from './network/calls.ts';
+import { CALLERS, CALLS, type Comparison, newName, type Side } from './network/calls.ts';
 import { startDelay } from './network/delay.ts';
 import { type ServerName, startServer } from './network/servers.ts';
 import { type Cycle, measureRate } from './support/cycles.ts';
@@ -13,7 +13,10 @@ import { noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
 const DELAY_MS = 1;
-/** V8 is still compiling after a few thousand calls, so a slow call is warmed up for longer. */
+/**
+ * V8 is still optimizing after a few thousand calls, so slow calls get extra warm-up rounds to
+ * reach this count.
+ */
 const WARM_UP_CALLS = 5_000;
 const FULL = { warmUpMs: 4_000, warmUpsMax: 4, roundMs: 1_500, rounds: 3 };
 const QUICK = { warmUpMs: 500, warmUpsMax: 1, roundMs: 500, rounds: 1 };
@@ -63,9 +66,12 @@ export const experiment: Experiment = {
   },
 };
 
-function selectCalls({ options: { only, save } }: Context): Call[] {
+function selectCalls({ options: { only, save } }: Context): Comparison[] {
   if (only === undefined) return Object.values(CALLS);
-  if (save) throw new Error('--save replaces the figures of all calls: leave out --only');
+  if (save)
+    throw new Error(
+      '--save replaces the results for every call, so it needs a run without --only.',
+    );
   return String(only)
     .split(',')
     .map((name) => {
@@ -74,9 +80,12 @@ function selectCalls({ options: { only, save } }: Context): Call[] {
     });
 }
 
-/** Returns whether the call meets its targets. Closes its clients, so that they take nothing from the next call. */
+/**
+ * Benchmarks one call against its baseline, and returns whether it meets its target. Its clients
+ * are closed afterward so that they don't slow down the next benchmark.
+ */
 async function compare(
-  { title, ours, peer, rateMin }: Call,
+  { title, ours, peer, rateMin }: Comparison,
   { plan, note, urlOf }: Bench,
 ): Promise<boolean> {
   const closing: (() => unknown)[] = [];
@@ -107,7 +116,10 @@ async function compare(
   }
 }
 
-/** Returns the medians of the rounds. Each ratio is taken within a round, because the speed of a machine drifts. */
+/**
+ * Alternates between both sides and returns the medians across rounds. Each ratio is computed
+ * within one round, because a machine's speed drifts over time.
+ */
 async function alternate(
   sides: Record<'ours' | 'peer', Cycle>,
   callers: number,

@@ -1,11 +1,16 @@
+/**
+ * Compares `withLock` with advisory locks, and Holdfast's leases with a handwritten lease row. A
+ * row named `8×4` uses eight client processes with four concurrent callers each.
+ */
+
 import { startPgBouncer, startPostgres } from '#support/servers/postgres.ts';
 import type { Experiment } from '../scripts/experiment.ts';
 import { type Design, PROGRAM, TABLES } from './postgres/designs.ts';
-import type { Work } from './support/lock-client.ts';
+import type { Workload } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
-interface Row extends Work {
+interface Row extends Workload {
   readonly clients: number;
   readonly isPooled?: boolean;
   readonly showsWait?: boolean;

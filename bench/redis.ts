@@ -1,16 +1,16 @@
 /**
- * Compares locks on Redis with redlock and redis-semaphore. Each client is a process. `1×64` is one client with 64
- * locks at a time. Redis has no persistence.
+ * Compares Holdfast's Redis locks with redlock and redis-semaphore, with persistence turned off.
+ * Each client is a separate process, so `1×64` means one process that uses 64 locks at a time.
  */
 
 import { startRedis, startReplica } from '#support/servers/redis.ts';
 import type { Experiment } from '../scripts/experiment.ts';
 import { type Design, PROGRAM } from './redis/designs.ts';
-import type { Work } from './support/lock-client.ts';
+import type { Workload } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
-interface Row extends Work {
+interface Row extends Workload {
   readonly clients: number;
 }
 
@@ -31,7 +31,7 @@ export const experiment: Experiment = {
     await using server = await startRedis();
     await using primary = await startRedis();
     await using replica = await startReplica(primary);
-    // Without the proxy of the tests, which would add to the cost.
+    // Replicate directly from the primary, because the test helper's proxy would add latency.
     await replica.command('REPLICAOF', '127.0.0.1', primary.port);
     await replica.catchUp();
     const clients = new Clients(context, PROGRAM, ROUND_MS);
@@ -45,7 +45,7 @@ export const experiment: Experiment = {
 
     for (const [name, row] of Object.entries(ROWS)) {
       const designs = [...DESIGNS];
-      // Without contention, redlock never retries.
+      // Only compare redlock's retry delays under contention, because it never retries otherwise.
       if (row.isContended) designs.push('redlock, 5 ms');
       const figures = await clients.compare([
         ...designs.map((design) => ({ ...row, design, url: server.url })),

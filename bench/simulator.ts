@@ -11,7 +11,9 @@ const RUNS = {
   'ad-hoc network': 'scenario=ad-hoc-network',
 };
 
-/** The browser draws at most 60, so a single late frame already gives less. */
+/**
+ * The target is just under the browser's limit of 60, because one late frame lowers the average.
+ */
 const FRAMES_PER_S_MIN = 59;
 
 const COUNT_FRAMES = `(async () => {
@@ -40,7 +42,7 @@ async function run(context: Context): Promise<Report> {
     control[`${name} at rest, frames a second`] = await page.evaluate<number>(COUNT_FRAMES);
     await page.getByRole('button', { name: 'Play' }).click();
     results[`${name}, frames a second`] = await page.evaluate<number>(COUNT_FRAMES);
-    // The run was still playing.
+    // This click fails if playback already finished, which would have made the measurement invalid.
     await page.getByRole('button', { name: 'Stop' }).click();
   }
   const meetsTargets = Object.values(results).every((rate) => rate >= FRAMES_PER_S_MIN);

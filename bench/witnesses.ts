@@ -42,7 +42,10 @@ export const experiment: Experiment = {
   },
 };
 
-/** The backend is a directory. The first third of the samples is the warm-up. */
+/**
+ * Times acquiring a certified lock on the directory backend, and verifying requests signed with it.
+ * The first third of the samples is discarded as a warm-up.
+ */
 async function measureAdmission({ options, scratch }: Context, isThreshold: boolean) {
   await using group = await startWitnesses({ isThreshold });
   await using locks = await connect(`${scratch}/locks`);
@@ -62,7 +65,10 @@ async function measureAdmission({ options, scratch }: Context, isThreshold: bool
   return { grantMs: median(grants), firstCheckMs: median(firstChecks), checkMs: median(checks) };
 }
 
-/** The certificate, the signature and the digest. It leaves out the network and the durable write of the mark. */
+/**
+ * Times verifying a request's certificate, signature, and digest. That excludes the network and the
+ * durable write of the high-water mark.
+ */
 async function timeCheck(verifier: RequestVerifier, certification: Certification): Promise<number> {
   const { method, headers } = await signRequest(
     new Request(`${ORIGIN}/orders`, { method: 'PUT', body: BODY }),

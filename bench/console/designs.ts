@@ -28,9 +28,11 @@ async function watched(urls: string): Promise<Locks> {
   let isOpen = true;
   const poll = async (): Promise<void> => {
     while (isOpen) {
-      const answer = await fetch(`${address}?api=overview`, { headers: { [CONSOLE_HEADER]: '1' } });
-      if (!answer.ok) throw new Error(await answer.text());
-      await pause(((await answer.json()) as Overview).nextInMs);
+      const response = await fetch(`${address}?api=overview`, {
+        headers: { [CONSOLE_HEADER]: '1' },
+      });
+      if (!response.ok) throw new Error(await response.text());
+      await pause(((await response.json()) as Overview).nextInMs);
     }
   };
   void poll();

@@ -1,7 +1,7 @@
 /**
  * `node --expose-gc side.mjs SIDE URL JOBS MODE REDIS_URL` times one library on an empty database
  * and prints JSON. Each job is a transaction with one insert in PostgreSQL, even if its queue is in
- * Redis. This runs in a separate project because the other libraries need a newer Node.js.
+ * Redis. It runs in a scratch project that has the latest release of each library.
  */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -23,13 +23,13 @@ const openPool = (settings) =>
     .on('error', console.error)
     .on('connect', (client) => client.on('error', console.error));
 const admin = openPool();
-let worked = 0;
+let handled = 0;
 
-async function work(tx, id) {
+async function handle(tx, id) {
   if (id.startsWith('backlog'))
     return void (await tx.query('insert into backlog values ($1)', [id]));
   await tx.query('insert into output values ($1)', [id]);
-  worked++;
+  handled++;
 }
 
 async function inTransaction(pool, callback) {
@@ -40,18 +40,19 @@ async function inTransaction(pool, callback) {
   tx.release();
 }
 
-const workAlone = (pool, id) => inTransaction(pool, (tx) => work(tx, id));
+const runUnfenced = (pool, id) => inTransaction(pool, (tx) => handle(tx, id));
 
 /**
- * Each side has `add(name, ids)`, and `begin(name)`, which returns a function that stops the workers. For the pickup latency, it
- * also has `addOne(id)` and `listen(handler)`, which use the library's default settings.
+ * Opens Holdfast with the interface that every library here implements. `add(name, ids)` enqueues
+ * jobs, and `begin(name)` starts workers and returns a function that stops them. Libraries in the
+ * pickup benchmark also have `addOne(id)` and `listen(handler)`, which use their default settings.
  */
 async function openHoldfast(isFenced) {
   const { createHoldfast } = await import('holdfast/postgres');
   const pool = openPool();
   const holdfast = await createHoldfast(pool);
   const finish = ({ id }, job) =>
-    isFenced ? job.complete((tx) => work(tx, id)) : workAlone(pool, id);
+    isFenced ? job.complete((tx) => handle(tx, id)) : runUnfenced(pool, id);
   const enqueue = (options) => holdfast.defineJob('pickup').enqueue(undefined, options);
   const byKey = (at) => (hasKeys ? { orderingKey: `key${at % ORDERING_KEYS}` } : {});
   return {
@@ -74,7 +75,7 @@ async function openBoss(isFenced) {
   const pool = openPool();
   const tuning = isFenced ? { transactional: true } : { batchSize: 25, burstWhenBatchFull: true };
   const run = (id, tx) =>
-    isFenced ? work({ query: (...all) => tx.executeSql(...all) }, id) : workAlone(pool, id);
+    isFenced ? handle({ query: (...all) => tx.executeSql(...all) }, id) : runUnfenced(pool, id);
   await boss.start();
   return {
     async add(name, ids) {
@@ -112,7 +113,7 @@ async function openGraphile(isBatched) {
     addOne: (id) => utils.addJob('pickup', { id }),
     listen: (pickup) => run({ ...common, crontab: '', taskList: { pickup } }),
     async begin(name) {
-      const taskList = { [name]: ({ id }) => workAlone(common.pgPool, id) };
+      const taskList = { [name]: ({ id }) => runUnfenced(common.pgPool, id) };
       const runner = await run({ ...common, preset: { worker }, crontab: '', taskList });
       return () => runner.stop();
     },
@@ -132,14 +133,17 @@ async function openBull(isOnRedis) {
     },
     begin(name) {
       const options = { connection, concurrency: AT_ONCE };
-      const worker = new Worker(name, ({ data }) => workAlone(pool, data.id), options, backend);
+      const worker = new Worker(name, ({ data }) => runUnfenced(pool, data.id), options, backend);
       worker.on('error', console.error);
       return () => worker.close();
     },
   };
 }
 
-/** Given only a URL, each worker would open new connections while it's being timed, which no other side has to do. */
+/**
+ * Opens a pool for BullMQ. If we only passed a URL, its workers would open connections while
+ * they're being timed, which the other libraries don't have to do.
+ */
 async function openBullPool() {
   const { DEFAULT_SCHEMA, runMigrations } = await import('bullmq');
   const pool = openPool({ options: `-c search_path=${DEFAULT_SCHEMA}` });
@@ -149,7 +153,10 @@ async function openBullPool() {
   return pool;
 }
 
-/** Copies a real row of Holdfast. The waiting copies are due, but after the timed jobs. */
+/**
+ * Fills the jobs table with copies of a real Holdfast job in the given state. Waiting copies are
+ * due, but they sort after the jobs that we time.
+ */
 async function copyJobs(state, count) {
   const same =
     'namespace, state, payload_hash, enqueue_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at, retention_ms';
@@ -170,12 +177,12 @@ const countOutput = async () =>
     )
   ).rows[0];
 
-/** Returns the jobs per second until `count` of them have committed. */
+/** Runs workers until `count` jobs have committed, and returns the rate and the heap size. */
 async function time(library, name, count) {
-  const goal = worked + count;
+  const goal = handled + count;
   const fromMs = performance.now();
   const stop = await library.begin(name);
-  while (worked < goal || (await countOutput()).all < goal) await sleep(3);
+  while (handled < goal || (await countOutput()).all < goal) await sleep(3);
   const perSecond = (1_000 * count) / (performance.now() - fromMs);
   globalThis.gc();
   const heapMb = process.memoryUsage().heapUsed / 2 ** 20;
@@ -183,7 +190,10 @@ async function time(library, name, count) {
   return { perSecond, heapMb };
 }
 
-/** A backlog has built up while workers were running, so they've seen each job. A burst has only just been enqueued. */
+/**
+ * Adds many jobs on one ordering key. In `backlog` mode, workers run first so that they've already
+ * seen each job. In `burst` mode, the jobs have only just been enqueued.
+ */
 async function addBacklog(library) {
   await library.add('timed', listIds('backlog', WAITING_JOBS), () => ({ orderingKey: 'busy' }));
   if (mode === 'burst') return;
@@ -213,8 +223,9 @@ async function measureRate(library) {
 }
 
 /**
- * Measures the time from the call that enqueues a job until its handler starts in another process. Both read the same clock. If
- * the caller has its own transaction, the time includes all of that transaction.
+ * Measures the time from enqueuing a job until its handler starts in another process. Both
+ * processes read the same clock. If the job is enqueued in a transaction, the time includes that
+ * whole transaction.
  */
 async function measurePickup(library) {
   const worker = fork(import.meta.filename, [side, connectionString, jobs, 'listen']);

@@ -18,16 +18,18 @@
 
 enum { SOCKETS_MAX = 4096, EVENTS_MAX = 64, SECOND_NS = 1000000000 };
 
-// The answers that are held back, oldest first. An empty one ends the connection. `client` is -1 if it has left.
-static struct answer {
-  struct answer *next;
+// A queue of delayed responses, oldest first. An empty response closes the connection. `client` is
+// -1 if the client has disconnected.
+static struct response {
+  struct response *next;
   int64_t due_ns;
   int client;
   size_t size;
   char bytes[];
 } *first, *last;
 
-// Indexed by file descriptor. `peer` is the other socket of the connection, or 0 after it has closed.
+// Indexed by file descriptor. `peer` is the socket on the other side of the proxy, or 0 once this
+// one has closed.
 static struct {
   int peer;
   bool is_server;
@@ -61,20 +63,20 @@ static void open_connection(int listener, struct sockaddr_in target) {
 }
 
 static void close_socket(int fd) {
-  for (struct answer *answer = first; answer; answer = answer->next)
-    if (answer->client == fd) answer->client = -1;
+  for (struct response *response = first; response; response = response->next)
+    if (response->client == fd) response->client = -1;
   sockets[fd].peer = 0;
   close(fd);
 }
 
 static void hold_back(int client, const char *bytes, size_t size, int64_t delay_ns) {
-  struct answer *answer = malloc(sizeof *answer + size);
-  if (!answer) err(1, "malloc");
-  *answer = (struct answer){NULL, now_ns() + delay_ns, client, size};
-  memcpy(answer->bytes, bytes, size);
-  if (first) last->next = answer;
-  else first = answer;
-  last = answer;
+  struct response *response = malloc(sizeof *response + size);
+  if (!response) err(1, "malloc");
+  *response = (struct response){NULL, now_ns() + delay_ns, client, size};
+  memcpy(response->bytes, bytes, size);
+  if (first) last->next = response;
+  else first = response;
+  last = response;
 }
 
 static void forward(int fd, int64_t delay_ns) {
@@ -94,17 +96,17 @@ static void forward(int fd, int64_t delay_ns) {
   }
 }
 
-// Sends the answers that are due. Then sleeps until the next one is due, or until a socket is ready.
+// Sends the responses that are due, and then sleeps until the next one is due or a socket is ready.
 static void send_and_sleep(void) {
   int64_t left_ns = 0;
   while (first && (left_ns = first->due_ns - now_ns()) <= 0) {
-    struct answer *answer = first;
-    if (answer->size == 0) shutdown(answer->client, SHUT_RDWR);
-    else send(answer->client, answer->bytes, answer->size, MSG_NOSIGNAL);
-    first = answer->next;
-    free(answer);
+    struct response *response = first;
+    if (response->size == 0) shutdown(response->client, SHUT_RDWR);
+    else send(response->client, response->bytes, response->size, MSG_NOSIGNAL);
+    first = response->next;
+    free(response);
   }
-  // The timeout of epoll_wait has only whole milliseconds.
+  // Use pselect, because epoll_wait's timeout only has millisecond precision.
   struct timespec left = {left_ns / SECOND_NS, left_ns % SECOND_NS};
   fd_set ready;
   FD_ZERO(&ready);
@@ -116,7 +118,7 @@ int main(int count, char **words) {
   if (count != 4) errx(64, "usage: delay PORT TARGET MICROSECONDS");
   struct sockaddr_in address = loopback(words[1]), target = loopback(words[2]);
   int64_t delay_ns = atoll(words[3]) * 1000;
-  // By default, Linux may end each sleep 50 microseconds late.
+  // Reduce the timer slack, because Linux can extend each sleep by 50 microseconds by default.
   prctl(PR_SET_TIMERSLACK, 1);
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   poller = epoll_create1(0);
@@ -133,7 +135,8 @@ int main(int count, char **words) {
       if (events[i].data.fd == listener) has_client = true;
       else forward(events[i].data.fd, delay_ns);
     }
-    // A new socket may get the number of one that has just closed, so it is opened after the events of the old ones.
+    // Accept new clients last. A new socket can reuse a descriptor that just closed, and it would
+    // then receive the old socket's events.
     if (has_client) open_connection(listener, target);
   }
 }

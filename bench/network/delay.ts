@@ -4,7 +4,10 @@ import { join } from 'node:path';
 import { COMMAND_MS_MAX, freePort, startDaemon, subdirectory } from '#support/servers/daemon.ts';
 import type { Context } from '../../scripts/experiment.ts';
 
-/** Returns a port that leads to the port `target`, with a round trip that is longer by `delayMs`. */
+/**
+ * Starts a proxy for the `target` port that adds `delayMs` to each round trip. Returns the proxy's
+ * port.
+ */
 export async function startDelay(
   context: Context,
   target: number,

@@ -11,20 +11,20 @@ import { TABLES } from '../postgres/designs.ts';
 export type ServerName = keyof typeof SERVERS;
 
 export interface Network extends Pick<Context, 'cleanup'> {
-  /** Starts a proxy before a port, and returns the port of the proxy. */
+  /** Starts a proxy in front of a port, and returns the proxy's port. */
   startProxy(port: number): Promise<number>;
 }
 
 export interface Server {
-  /** Leads through the proxy. */
+  /** The URL for connecting to the server through its proxy. */
   readonly url: string;
   readonly version: string;
-  /** Makes one round trip, with the cheapest request of the server. */
+  /** Makes one round trip, using the server's cheapest request. */
   ping(): Promise<unknown>;
 }
 
 export const SERVERS = {
-  // The servers of tests have less memory than this default of PostgreSQL.
+  // Use PostgreSQL's default for `shared_buffers`, because our test servers start with less.
   PostgreSQL: {
     command: 'initdb',
     start: () => startPostgres({ settings: { shared_buffers: '128MB' } }),

@@ -1,4 +1,7 @@
-/** Ways to lock a name in PostgreSQL: two leases, and two transactions that read and write under a lock. */
+/**
+ * The PostgreSQL locking designs that `bench postgres` compares. Two are leases, and two are
+ * transactions that read and write under a lock.
+ */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
@@ -16,7 +19,7 @@ export const RELEASE_LEASE = 'delete from lease_row where name = $1 and owner = 
 const DESIGNS = { holdfast, 'lease row': leaseRow, withLock, advisory };
 export type Design = keyof typeof DESIGNS;
 
-/** Durable, but without a token or a queue. */
+/** A handwritten lease. It's durable, but it doesn't have fencing tokens or a queue. */
 async function leaseRow(connectionString: string): Promise<Locks> {
   const pool = new pg.Pool({ connectionString, max: 16 });
   const owner = randomUUID();
@@ -39,7 +42,7 @@ async function withLock(connectionString: string): Promise<Locks> {
   };
 }
 
-/** What people write by hand. */
+/** A handwritten transaction that takes an advisory lock. */
 async function advisory(connectionString: string): Promise<Locks> {
   const pool = new pg.Pool({ connectionString, max: 16 });
   return {
@@ -55,7 +58,7 @@ async function advisory(connectionString: string): Promise<Locks> {
   };
 }
 
-/** A read and a write that lose an update without a lock. */
+/** Increments a counter with a separate read and write, which would lose updates without a lock. */
 async function count(tx: pg.PoolClient, name: string, hold: () => Promise<void>): Promise<void> {
   const { rows } = await tx.query('select n from counter where name = $1', [name]);
   await hold();

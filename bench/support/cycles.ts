@@ -31,7 +31,7 @@ export async function measureRate(cycle: Cycle, atOnce: number, ms: number): Pro
   return { perSecond: times.length / seconds, medianMs: times[times.length >> 1] ?? 0 };
 }
 
-/** The lock primitive as users call it. Each worker has its own lock. */
+/** Acquires and releases a lock through the public API. Each worker has its own lock. */
 export function lockCycle(client: LockClient): Cycle {
   return async (worker) => {
     const grant = await client.acquire(`bench/${worker}`);
@@ -39,7 +39,10 @@ export function lockCycle(client: LockClient): Cycle {
   };
 }
 
-/** The two transactions of the lock primitive: request a free key on a lease, and delete it. */
+/**
+ * Sends the two etcd transactions behind a lock cycle: one creates a leased key, and one deletes
+ * it.
+ */
 export async function transactionCycle(kv: Kv): Promise<Cycle> {
   const { id } = await kv.grantLease({ ttlMs: 3_600_000 });
   return async (worker) => {

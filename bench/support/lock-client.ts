@@ -10,22 +10,22 @@ export interface Locks {
 
 type Designs = Readonly<Record<string, (url: string) => Promise<Locks>>>;
 
-export interface Work {
+export interface Workload {
   readonly atOnce?: number;
-  /** All tasks want the same lock. */
+  /** Whether all tasks compete for the same lock. */
   readonly isContended?: boolean;
   readonly holdMs?: number;
-  /** Between a release and the next request of the task. */
+  /** How long a task waits between releasing the lock and requesting it again. */
   readonly pauseMs?: number;
 }
 
-export interface Load extends Work {
+export interface Load extends Workload {
   readonly design: string;
   readonly url: string;
-  /** By `machineMs`. */
+  /** When to stop, according to `machineMs`. */
   readonly untilMs: number;
   /**
-   * For warm-ups: keeps running until this process completes this many cycles or reaches `untilMs`.
+   * Lets a warm-up stop early, once this process has completed `cycles` and `fromMs` has passed.
    */
   readonly enough?: { readonly cycles: number; readonly fromMs: number };
 }
@@ -37,7 +37,7 @@ export interface Sample {
   readonly releasedMs: number;
 }
 
-/** The same for all processes of a machine. */
+/** A monotonic clock that's the same for every process on this machine. */
 export const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6;
 
 export async function holdfast(url: string): Promise<Locks> {
@@ -51,7 +51,9 @@ export function locksOf(client: LockClient): Locks {
   };
 }
 
-/** For a lock that is taken and released by separate calls. `take` returns the function that releases it. */
+/**
+ * Adapts a library with separate acquire and release calls. `take` returns the release function.
+ */
 export function runWith(take: (name: string) => Promise<() => Promise<unknown>>): Locks['run'] {
   return async (name, hold) => {
     const release = await take(name);
@@ -78,7 +80,7 @@ async function run(
   const samples: Sample[] = [];
   const isWarm = () => enough && samples.length >= enough.cycles && machineMs() >= enough.fromMs;
   const repeat = async (task: number): Promise<void> => {
-    // Mixes the tasks of all processes in the queue.
+    // Stagger the tasks, so that the queue interleaves waiters from different processes.
     if (isContended) await pause(task * 4);
     while (machineMs() < untilMs && !isWarm()) {
       samples.push(await cycle(locks, isContended ? 'one' : `${process.pid}/${task}`, holdMs));

@@ -9,11 +9,13 @@ import { type Load, machineMs, type Sample } from './lock-client.ts';
 
 export const WAITERS: readonly number[] = [8, 96, 1_000];
 
-/** Each process warms up for 3 seconds or 4,000 cycles, whichever is later, but for at most 10 seconds. */
+/**
+ * Each process warms up for at least 3 seconds and 4,000 cycles, but never more than 10 seconds.
+ */
 const WARM_UP = { msMin: 3_000, cycles: 4_000, msMax: 10_000 };
 
 type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
-type Figures = Record<'perSecond' | 'waitMs' | 'handOverMs', number>;
+type Figures = Record<'perSecond' | 'waitMs' | 'handoffMs', number>;
 
 /** Returns a function that prints a figure, adds it to the results, and returns it. */
 export function noteIn(
@@ -55,7 +57,7 @@ export class Clients {
       return {
         perSecond: median('perSecond'),
         waitMs: median('waitMs'),
-        handOverMs: median('handOverMs'),
+        handoffMs: median('handoffMs'),
       };
     });
   }
@@ -72,8 +74,8 @@ export class Clients {
         url,
       })),
     );
-    const timesMs = figures.map(({ handOverMs }, at) =>
-      note(`handoff with ${WAITERS[at]} waiters, median ms`, handOverMs),
+    const timesMs = figures.map(({ handoffMs }, at) =>
+      note(`handoff with ${WAITERS[at]} waiters, median ms`, handoffMs),
     );
     return timesMs.at(-1)! / timesMs[0]!;
   }
@@ -94,18 +96,19 @@ export class Clients {
   async #measure({ clients, ...load }: Side): Promise<Figures> {
     const processes = await this.#start(clients);
     const ms = this.#roundMs;
-    // The time before is for connecting, and for filling the queues.
+    // Don't start measuring until the clients have had time to connect and fill the queues.
     const fromMs = machineMs() + ms / 2 + clients * 50;
     const untilMs = fromMs + ms;
-    const answers = processes.map((child) =>
+    const responses = processes.map((child) =>
       ask<Sample[]>(child, JSON.stringify({ ...load, untilMs })),
     );
-    const samples = (await Promise.all(answers))
+    const samples = (await Promise.all(responses))
       .flat()
       .filter(({ grantedMs }) => grantedMs >= fromMs && grantedMs < untilMs)
       .sort((a, b) => a.grantedMs - b.grantedMs);
-    // A handoff within one process doesn't need a notification.
-    const handOvers = samples
+    // Only count handoffs between processes, because one within a process doesn't need a
+    // notification.
+    const handoffs = samples
       .slice(1)
       .flatMap(({ pid, grantedMs }, at) =>
         pid === samples[at]!.pid ? [] : grantedMs - samples[at]!.releasedMs,
@@ -116,7 +119,7 @@ export class Clients {
         samples.map(({ askedMs, grantedMs }) => grantedMs - askedMs),
         0.99,
       ),
-      handOverMs: quantile(handOvers, 0.5),
+      handoffMs: quantile(handoffs, 0.5),
     };
   }
 }

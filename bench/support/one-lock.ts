@@ -7,10 +7,10 @@ import { lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 export interface OneLock {
-  /** Median processor time above that of a program that does nothing. */
+  /** The median CPU time, minus the CPU time of an empty program. */
   readonly oursMs: number;
   readonly theirsMs: number;
-  /** The most that any run has left on the disk. */
+  /** The most bytes that any run left on disk. */
   readonly leftBytes: number;
 }
 

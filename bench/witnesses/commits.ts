@@ -44,7 +44,7 @@ function makeTree(length: number) {
   return { leaves, key: parseSecretKey(generateSecretKey(`files-${length}`)) };
 }
 
-/** The log starts with its files, as a successor does. */
+/** Opens a log that already has its files at commit 0, as a successor log does. */
 async function openTree(
   { scratch, cleanup }: Context,
   group: WitnessProcesses,
@@ -70,8 +70,8 @@ async function openTree(
   };
 }
 
-async function time(work: () => Promise<unknown>): Promise<number> {
+async function time(callback: () => Promise<unknown>): Promise<number> {
   const startMs = systemClock.now();
-  await work();
+  await callback();
   return systemClock.now() - startMs;
 }
