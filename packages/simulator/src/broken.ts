@@ -1,6 +1,6 @@
 /**
- * Classic mistakes, each with a small setup where it causes damage. The same setup without the mistake is the control.
- * They show that the simulator's checks can fail.
+ * Classic mistakes, each with a small setup where it causes damage. They prove that the simulator's
+ * checks can fail. Each mistake's control is the same setup with the mistake fixed.
  */
 import { bully } from './algorithms/bully.ts';
 import { lamport } from './algorithms/lamport.ts';
@@ -21,14 +21,14 @@ export interface Mistake {
   readonly fixedName: string;
   readonly damage: Exclude<Problem['kind'], 'not one leader'>;
   readonly about: string;
-  /** A seed with a short trace. */
+  /** A seed that produces the damage with a short trace. */
   readonly seed: number;
-  /** How much of the run is worth watching. */
+  /** How much of the run to show. */
   readonly untilMs: number;
   setup(isBroken: boolean): Omit<Setup, 'seed'>;
 }
 
-/** Each of some members enters once, at a random time. */
+/** Returns a workload where each requester takes the lock once, at a random time. */
 function onceEach(withinMs: number, holdMs: number, requesters?: readonly number[]): Workload {
   return {
     requests: 'each-member',
@@ -148,7 +148,7 @@ export const MISTAKES: readonly Mistake[] = [
 
 const LENGTH_MS = 5_000;
 
-/** Returns the steps until the damage is done, or `undefined` if nothing happens. */
+/** Returns the steps that lead up to a mistake's damage, or `undefined` if this run has none. */
 export function findDamage(
   { setup, damage }: Mistake,
   seed: number,
@@ -159,7 +159,7 @@ export function findDamage(
   const problem = findProblems(outcome, LENGTH_MS).find(({ kind }) => kind === damage);
   if (!problem) return undefined;
   const steps = stepsOf(outcome.trace);
-  // A member that waits forever is still waiting when the run stops.
+  // An endless wait has no single step where the damage happens, so return the whole run.
   if (damage === 'endless wait') return steps;
   const isDamage = (event: TraceEvent): boolean =>
     event.atMs === problem.atMs && (event.type === 'enter' || event.type === 'effect');

@@ -16,7 +16,7 @@ import { type Algorithm, allMembers } from './machine.ts';
 import * as costs from './theory/costs.ts';
 import type { FaultKind } from './world/random-faults.ts';
 
-/** What a network may do to messages. */
+/** The ways that a network can mishandle messages. */
 type Disorder = 'reordered' | 'lost' | 'repeated';
 
 export interface KnownAlgorithm {
@@ -29,11 +29,11 @@ export interface KnownAlgorithm {
   readonly tolerates: readonly (FaultKind | Disorder)[];
   /** Whether the lock expires. If so, a paused holder may think it still has an expired lock. */
   readonly hasDeadline: boolean;
-  /** The numbers of members with which it can run. By default any. */
+  /** The group sizes that it supports. By default, any size works. */
   readonly sizes?: readonly number[];
   /** The fewest members it needs, if that's more than two. */
   readonly membersMin?: number;
-  /** The members that ask for the lock, or for an election. By default all. */
+  /** The members that request the lock or start an election. Defaults to all of them. */
   readonly requesters?: readonly number[];
   readonly costs: costs.Costs;
 }

@@ -10,11 +10,17 @@ export interface Row {
   readonly members: number;
   readonly theory: Cost;
   readonly measured: Cost;
-  /** The match must be exact with constant delays, or else within the 99.9% confidence interval. */
+  /**
+   * Whether the measurement matches theory. That means exactly if delays are constant, and within
+   * the 99.9% confidence interval if they're random.
+   */
   readonly isEqual: boolean;
 }
 
-/** All comparisons for some numbers of members. An algorithm that needs another number has a row with that one. */
+/**
+ * Compares theory and measurement for every algorithm at the given group sizes. An algorithm that
+ * doesn't support any of them uses its own sizes.
+ */
 export function compareCosts(sizes: readonly number[]): Row[] {
   const locks = CATALOG.flatMap((entry) => {
     const possible = sizes.filter((members) => canRunWith(entry, members));
@@ -34,7 +40,9 @@ const SITUATIONS: Readonly<Record<Load, string>> = {
   two: 'two members alternate',
 };
 
-/** Compares the costs of an entry of a lock, for each load that theory covers. */
+/**
+ * Compares a lock's predicted and measured cost per acquisition, for each load that theory covers.
+ */
 function compareLock(entry: KnownAlgorithm, members: number): Row[] {
   const rows: Row[] = [];
   for (const load of ['light', 'saturated', 'two'] as const) {
@@ -65,14 +73,17 @@ function compare(
   theory: Cost,
   { errors, ...measured }: MeasuredCost,
 ): Row {
-  // Simulated times are rounded.
+  // Allow a tiny margin for floating-point error in the simulated times.
   const isEqual = QUANTITIES.every(
     (name) => Math.abs(measured[name] - theory[name]) <= errors[name] + 1e-6 * theory[name],
   );
   return { ...about, theory, measured, isEqual };
 }
 
-/** Aligned text. A figure of theory is in brackets if it differs from the measured one in the second decimal place. */
+/**
+ * Formats rows as an aligned table. If a prediction differs from the measurement at two decimal
+ * places, it's shown in parentheses.
+ */
 export function formatRows(rows: readonly Row[]): string[] {
   const format = (cells: readonly string[]): string => {
     const [name = '', ...figures] = cells;

@@ -9,7 +9,9 @@ export type Link = readonly [from: number, to: number];
 
 export interface Message {
   readonly type: string;
-  /** The ring or tree, if the algorithm sends it along. The page draws it. */
+  /**
+   * The links of a ring or tree, if the message carries them. The simulator's web page draws them.
+   */
   readonly links?: readonly Link[];
 }
 
@@ -25,7 +27,7 @@ export interface Member {
 }
 
 export type Input<M extends Message = Message> =
-  /** The first input after every start. */
+  /** The first input that a member gets whenever it starts or restarts. */
   | { readonly type: 'start' }
   /** The application wants the lock, or an election is needed. */
   | { readonly type: 'request' }
@@ -35,9 +37,9 @@ export type Input<M extends Message = Message> =
   | { readonly type: 'timer'; readonly name: string };
 
 export type Output<M extends Message = Message, Durable = unknown> =
-  /** One transmission. A message that a member sends to itself arrives at once and is not counted. */
+  /** Sends one transmission. A message to yourself arrives immediately, and isn't counted. */
   | { readonly type: 'send'; readonly to: number | readonly number[]; readonly message: M }
-  /** Replaces the durable record of the member. The outputs after it wait until the write is complete. */
+  /** Replaces the member's durable record. Later outputs wait until the write has finished. */
   | { readonly type: 'write'; readonly record: Durable }
   /** Sets the timer `name` to a time on the member's clock, or clears it. */
   | { readonly type: 'timer'; readonly name: string; readonly at: number | undefined }
@@ -46,7 +48,9 @@ export type Output<M extends Message = Message, Durable = unknown> =
   /** The member no longer thinks it's the lock holder or the leader. */
   | { readonly type: 'exit' };
 
-/** What a member knows about its part in an election. The page shows it beside the member. */
+/**
+ * What a member knows about its role in an election. The web page shows this next to the member.
+ */
 export interface Standing {
   readonly role?: 'follower' | 'candidate' | 'leader' | 'coordinator' | undefined;
   readonly term?: number;
@@ -60,8 +64,9 @@ export interface Standing {
 }
 
 /**
- * `Durable` is the record that survives a crash. `step` may change `state`, and nothing else. Its argument `now` is the
- * member's own clock in milliseconds, which may run fast or slow.
+ * An algorithm as a state machine. `Durable` is the record that survives a crash. `step` may modify
+ * `state` but nothing else, and its `now` is the member's own clock in milliseconds, which can run
+ * fast or slow.
  */
 export interface Algorithm<State = unknown, M extends Message = Message, Durable = unknown> {
   start(self: Member, record: Durable | undefined): State;

@@ -1,4 +1,4 @@
-/** Measures what an election costs if no more members fail while it runs. */
+/** Measures what an election costs, assuming that no members fail while it's running. */
 import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
 import { bully } from './algorithms/bully.ts';
 import { changRoberts } from './algorithms/chang-roberts.ts';
@@ -26,11 +26,11 @@ export interface Election {
   /** The members that notice that there is no leader. */
   requesters(members: number): readonly number[];
   readonly hasCrashed?: boolean;
-  /** Over how many runs the costs are averaged. */
+  /** How many runs to average the costs over. */
   readonly runs?: number;
 }
 
-/** Longer than a round trip. */
+/** The response timeout, which is longer than a round trip. */
 const RESPONSE_MS = 100;
 
 const ring = {
@@ -70,7 +70,7 @@ export const ELECTIONS: readonly Election[] = [
     algorithm: 'Raft leader election',
     situation: 'one candidate',
     theory: RAFT_ELECTION,
-    // So long that no two members become candidates at the same time.
+    // Use a huge timeout, so that two members never become candidates at the same time.
     make: () => raftElection({ timeoutMs: 1e6, heartbeatEveryMs: 1e5 }),
     requesters: () => [],
   },
@@ -119,7 +119,7 @@ function runElection(election: Election, group: Group, seed: number): Cost {
     },
   );
   while (world.entries === 0 && world.step());
-  // The result reaches all members.
+  // Keep running until every member has learned the result.
   const endMs = world.nowMs + 2 * members * delayMs;
   while (world.nextMs <= endMs) world.step();
   const { messages, transmissions } = world.traffic;

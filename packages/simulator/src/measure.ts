@@ -16,7 +16,10 @@ export interface MeasuredCost extends Cost {
   readonly errors: Cost;
 }
 
-/** A cyclic order in which each ordered pair of members occurs exactly once: 0 0 1 0 2 1 1 2 2 for three. */
+/**
+ * Returns a cyclic sequence that contains each ordered pair of members exactly once. For three
+ * members, it's 0 0 1 0 2 1 1 2 2.
+ */
 function everyPair(members: number): number[] {
   const order: number[] = [];
   for (let a = 0; a < members; a++) {
@@ -29,7 +32,8 @@ function everyPair(members: number): number[] {
 function workloadOf(load: Load, { members, delayMs }: Group): Workload {
   switch (load) {
     case 'light': {
-      // So long that all messages have arrived before the release, and before the next request.
+      // Pause long enough for all messages to arrive before each release and before the next
+      // request.
       const pause = constant(4 * Math.max(members, 16) * delayMs);
       const requesters = everyPair(members);
       return { requests: 'in-turn', requesters, thinkMs: pause, holdMs: pause };
@@ -37,7 +41,7 @@ function workloadOf(load: Load, { members, delayMs }: Group): Workload {
     case 'saturated':
       return { requests: 'each-member', thinkMs: constant(0), holdMs: constant(delayMs / 8) };
     case 'two':
-      // Both members ask while the other one holds the lock.
+      // Time the requests so that each member asks while the other holds the lock.
       return {
         requests: 'each-member',
         requesters: [0, 1],
@@ -47,15 +51,16 @@ function workloadOf(load: Load, { members, delayMs }: Group): Workload {
   }
 }
 
-/** How many entries come before the measurement, and how many belong to it. */
+/** Returns how many acquisitions to skip as a warm-up, and how many to measure. */
 function periodOf(load: Load, members: number): readonly [number, number] {
-  // Light: only the first entry does not follow another one. Saturated: the order of the members settles first.
+  // Under light load, we only skip the first acquisition, because it has no predecessor. Under
+  // contention, we wait for the members to settle into an order.
   if (load === 'light') return [1, members ** 2];
   return load === 'two' ? [4, 8] : [4 * members, 4 * members];
 }
 
 export interface MeasuredGroup extends Group {
-  /** For instance another medium. */
+  /** Overrides for the run's setup, such as a different medium. */
   readonly changes?: Partial<Setup>;
 }
 
@@ -72,7 +77,7 @@ export function measureCost(entry: KnownAlgorithm, load: Load, group: MeasuredGr
   };
   const world = new World(
     {
-      // So long that no timer ends during the measurement.
+      // Use huge timeouts, so that no timer fires during the measurement.
       algorithm: entry.make(1_000 * members ** 3 * delayMs, members),
       members,
       medium: links({
@@ -86,7 +91,10 @@ export function measureCost(entry: KnownAlgorithm, load: Load, group: MeasuredGr
     },
     { group: observe },
   );
-  /** Under light load, until the next request, when all messages of the entry have arrived. */
+  /**
+   * Runs until there have been this many acquisitions. Under light load, it continues until the
+   * next request, so that the last acquisition's messages are all counted.
+   */
   const runTo = (entries: number): void => {
     const isReached = (): boolean =>
       load === 'light' ? requests > entries : world.entries >= entries;

@@ -1,3 +1,5 @@
+/** Tests that runs are reproducible, and that the checks catch a paused holder's stale write. */
+
 import { describe, expect, test } from 'vitest';
 import { lamport } from './algorithms/lamport.ts';
 import { paxosLease } from './algorithms/paxos-lease.ts';
@@ -42,7 +44,7 @@ describe('simulate', () => {
     expect(eventsOf({ faults: [] }, [])).not.toEqual(eventsOf({ faults: [fault] }, []));
   });
 
-  test('messages of a delayed member arrive after the delay, in their order', () => {
+  test("a delay fault holds back a member's messages, and then delivers them in order", () => {
     const delay = { atMs: 50, type: 'delay', member: 0, forMs: 500 } as const;
     const { trace } = simulate({ ...setup, faults: [delay] }, { untilMs: 1_000, isTraced: true });
     const sent = trace
@@ -71,11 +73,11 @@ describe('a holder that is paused beyond its lease', () => {
     expect(run(true).exclusion.overlaps).toMatchObject([{ members: [1, 2] }]);
   });
 
-  test('cannot write to a resource that checks tokens', () => {
+  test("can't write to a resource that checks fencing tokens", () => {
     expect(run(true).exclusion).toMatchObject({ staleEffects: [], refusedEffects: 1 });
   });
 
-  test('control: its stale write is accepted by a resource that does not', () => {
+  test("control: gets its stale write accepted if the resource doesn't check tokens", () => {
     expect(run(false).exclusion.staleEffects).toMatchObject([{ member: 1 }]);
   });
 });

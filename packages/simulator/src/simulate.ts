@@ -7,7 +7,7 @@ import { type Traffic, World } from './world/world.ts';
 
 export interface Limits extends Pick<Observer, 'inspect'> {
   readonly untilMs?: number;
-  /** Ends the run after so many entries. */
+  /** Stops the run after this many acquisitions. */
   readonly entries?: number;
   /** Records every event for a diagram. */
   readonly isTraced?: boolean;
@@ -21,9 +21,9 @@ export interface Outcome {
   readonly channelMs: number;
   readonly exclusion: ExclusionCheck;
   readonly progress: ProgressCheck;
-  /** The members that still believe at the end that they hold the lock, or lead. */
+  /** The members that still believe they're the holder or leader when the run ends. */
   readonly holders: readonly number[];
-  /** Empty without `isTraced`. */
+  /** Every event in the run. It's empty unless you set `isTraced`. */
   readonly trace: readonly TraceEvent[];
 }
 

@@ -4,7 +4,7 @@ import type { Fault } from './world/setup.ts';
 
 export interface Step {
   readonly cause: TraceEvent;
-  /** What the member did at once. */
+  /** What the member did in immediate response. */
   readonly effects: readonly TraceEvent[];
 }
 
@@ -42,7 +42,7 @@ export function describeStep({ cause, effects }: Step): string {
     const next = effects[i + 1];
     if (event.type === 'send') {
       receivers += receivers === '' ? event.to : `, ${event.to}`;
-      // One line for a message that goes to many.
+      // Combine the recipients of a broadcast, so that the message is only listed once.
       if (next?.type === 'send' && next.message === event.message) continue;
       parts.push(`sends ${describeMessage(event.message)} to ${receivers}`);
       receivers = '';

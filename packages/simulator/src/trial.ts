@@ -11,10 +11,13 @@ import { type FaultKind, randomFaults } from './world/random-faults.ts';
 import type { Setup } from './world/setup.ts';
 
 const DELAY_MS_MAX = 10;
-/** Longer than two exchanges of messages with their durable writes. */
+/** A timeout that's longer than two round trips plus their durable writes. */
 const PATIENCE_MS = 100;
 const FAULTS_END_MS = 1_500;
-/** Mostly the first is enough. The second is enough for leases that end, new elections, and the turn of every member. */
+/**
+ * How long to let a group recover. The short wait is usually enough. If not, we retry with the long
+ * one, which allows for expiring leases, new elections, and a turn for every member.
+ */
 const RECOVERIES_MS = [1_000, 6_000];
 
 const FAULT_KINDS: readonly FaultKind[] = ['crash', 'pause', 'sleep', 'partition'];
@@ -53,7 +56,7 @@ function randomLinks({ tolerates }: KnownAlgorithm, random: Random): Links {
   };
 }
 
-/** Returns what went wrong in a run of the setup. */
+/** Runs a setup and returns the violations that it finds. */
 export function runTrial(entry: KnownAlgorithm, setup: Setup): Problem[] {
   let problems: Problem[] = [];
   for (const recoveryMs of RECOVERIES_MS) {
@@ -70,7 +73,8 @@ function findViolations(
   outcome: Outcome,
 ): Problem[] {
   const isElection = entry.purpose === 'election';
-  // A paused holder cannot know that its time has ended. A leader without a deadline may not know its successor yet.
+  // Some overlaps are expected. A paused holder can't know that its lease has expired, and a leader
+  // without a lease may not have heard about its successor yet.
   const mayOverlap = entry.hasDeadline ? faults.some(({ type }) => type === 'pause') : isElection;
   return findProblems(outcome, FAULTS_END_MS)
     .filter(({ kind }) => !(kind === 'two holders' && mayOverlap))

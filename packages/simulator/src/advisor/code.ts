@@ -43,7 +43,7 @@ const GUARDS = {
 interface Terms {
   readonly backend: Backend;
   readonly ttlS: number;
-  /** 0 with a guard. */
+  /** The `lockDelay` in seconds, or 0 if a guard protects the resource. */
   readonly lockDelayS: number;
 }
 

@@ -24,19 +24,27 @@ export {
 
 export interface Option extends Damage {
   readonly name: string;
-  /** What one entry costs. Theory covers waits only on links, and not every load. */
+  /**
+   * The predicted cost of one acquisition. Theory doesn't cover every load, and it only predicts
+   * waits for point-to-point links.
+   */
   readonly theory: Partial<Cost>;
   readonly measured: Cost;
-  /** Why to choose it, or why not. */
+  /** Why this algorithm is or isn't a good choice. */
   readonly reason: string;
-  /** The troubles of the situation that the algorithm is not made for, whatever a few runs show. */
+  /**
+   * The faults in this situation that the algorithm isn't designed for, even if it survived the
+   * runs.
+   */
   readonly untolerated: readonly Trouble[];
 }
 
 export interface Advice {
-  /** How the runs differ from the situation, and what no algorithm can solve. */
+  /**
+   * Caveats, such as how the simulation differs from the situation, or that no algorithm solves it.
+   */
   readonly notes: readonly string[];
-  /** The best one first. */
+  /** The algorithms, ranked from best to worst. */
   readonly options: readonly Option[];
   readonly plan: Plan;
 }
@@ -104,7 +112,10 @@ function tolerates(entry: KnownAlgorithm, trouble: Trouble, { checksTokens }: Si
   );
 }
 
-/** Adds how many times as long an entry takes, and how many times as much it sends, as with the best of each. */
+/**
+ * Returns a scoring function, where lower is better. It adds a candidate's wait and its traffic,
+ * each measured relative to the best candidate's.
+ */
 function costOf(
   candidates: readonly Candidate[],
   { medium }: Situation,
@@ -128,7 +139,7 @@ function praise({ runs }: Candidate): string {
   return `no stale writes or stuck members in ${runs} runs, at the lowest cost`;
 }
 
-/** Names what costs more than with the best one. */
+/** Describes the ways in which a candidate costs more than the best one. */
 function compare(
   { measured }: Candidate,
   { measured: best }: Candidate,
@@ -147,7 +158,10 @@ function compare(
   return parts.join(', and ') || 'costs about the same';
 }
 
-/** What costs energy and time on a medium. */
+/**
+ * Returns the measure of traffic that matters on a medium. A radio broadcast only costs one
+ * transmission.
+ */
 function sentOn(medium: Situation['medium']): 'messages' | 'transmissions' {
   return medium === 'radio' ? 'transmissions' : 'messages';
 }

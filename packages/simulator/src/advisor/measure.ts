@@ -14,16 +14,16 @@ import {
 
 export interface Damage {
   readonly runs: number;
-  /** In how many runs the resource accepted a stale write. */
+  /** The number of runs in which the resource accepted a stale write. */
   readonly unsafe: number;
-  /** In how many runs members still waited long after the last fault. */
+  /** The number of runs in which members were still waiting long after the last fault. */
   readonly stuck: number;
-  /** In how many runs the majority was blocked during a partition. */
+  /** The number of runs in which the majority was blocked during a partition. */
   readonly halted: number;
 }
 
 export const RUNS = 12;
-/** More members would make the runs slow, and fail in the same way. */
+/** We cap the group size, because larger groups are slow to simulate and fail in the same ways. */
 const TESTED_MEMBERS_MAX = 16;
 
 export function runWithFaults(entry: KnownAlgorithm, situation: Situation): Damage {
@@ -43,7 +43,10 @@ export function runWithFaults(entry: KnownAlgorithm, situation: Situation): Dama
   };
 }
 
-/** The partition is the only fault of this run, because a crash beside it may leave no majority. */
+/**
+ * Returns whether a partition blocks the majority side. The run has no other faults, because a
+ * crash on top of the partition could leave neither side with a majority.
+ */
 function haltsMajority(entry: KnownAlgorithm, situation: Situation, seed: number): boolean {
   if (!situation.troubles.includes('partition')) return false;
   const setup = setupWithFaults(entry, { ...situation, troubles: ['partition'] }, seed);
@@ -60,7 +63,7 @@ function haltsMajority(entry: KnownAlgorithm, situation: Situation, seed: number
 
 export function measureEntry(entry: KnownAlgorithm, situation: Situation): Cost {
   const { members, load, delayMs } = situation;
-  // Under light load, deadlines are so late that renewals do not count.
+  // Under light load, use very long leases so that renewals don't add to the cost.
   const deadlineMs = patienceMs(situation) * (load === 'light' ? 1e6 : 1);
   const algorithm = entry.make(deadlineMs, members);
   const changes = { algorithm, medium: mediumOf(situation) };

@@ -7,7 +7,7 @@ import { type Backend, GUARD_CODE, TRANSACTION_CODE, writeCode } from './code.ts
 import { needsMajority, needsThirdMember, patienceMs, type Situation } from './situation.ts';
 
 export interface Plan {
-  /** `algorithm` means that no backend of Holdfast suits the network. */
+  /** What to use. `algorithm` means that none of Holdfast's backends suits this network. */
   readonly use: 'transaction' | 'algorithm' | Backend;
   readonly title: string;
   readonly steps: readonly Step[];
@@ -16,7 +16,7 @@ export interface Plan {
 
 type Step = readonly [topic: string, text: string];
 
-/** The algorithm that did best in the runs. */
+/** The algorithm that did best in the simulation. */
 interface Winner {
   readonly name: string;
   readonly hasDeadline: boolean;
@@ -29,7 +29,10 @@ const TITLES: Readonly<Record<Backend, string>> = {
   etcd: 'a three-node etcd cluster',
 };
 
-/** Clients give up a request after 8 s, and one request to a cluster takes four messages. */
+/**
+ * The longest message delay at which we recommend a backend. Clients time out after 8 seconds, and
+ * a request to a cluster takes four messages.
+ */
 const DELAY_MS_MAX = 1_000;
 const TTL_S_MIN = 10;
 const LOCK_DELAY_S = 60;
@@ -62,9 +65,9 @@ function planBackend(situation: Situation): Plan {
   if (backend === 'etcd') trips.push('for its replication');
   if (liars > 0) trips.push('to the witnesses');
   const grantMs = 2 * delayMs * trips.length;
-  // Several renewals fit into it, so one may be lost.
+  // Make the TTL long enough for several renewals, so that losing one doesn't matter.
   const ttlS = Math.max(TTL_S_MIN, Math.ceil((10 * grantMs) / 1_000));
-  // A backend that lies would not keep a delay.
+  // A `lockDelay` is no use against a Byzantine backend, which could simply ignore it.
   const lockDelayS = checksTokens || liars > 0 ? 0 : LOCK_DELAY_S;
   const protection = lockDelayS
     ? 'a lockDelay'
@@ -115,7 +118,8 @@ function chooseBackend(situation: Situation): [Backend, why: string] {
     members === 2
       ? 'Run etcd on both members and on a third machine.'
       : 'Run etcd in three separate failure domains.';
-  // etcd asks for ten round trips, and its default is one second.
+  // etcd recommends an election timeout of ten round trips, so its one-second default is too short
+  // here.
   const tuning =
     delayMs > 50
       ? ` Start it with --heartbeat-interval ${Math.ceil(2 * delayMs)} --election-timeout ${Math.ceil(20 * delayMs)}.`

@@ -6,37 +6,50 @@ import { LOST, links, type Medium } from '../world/network.ts';
 import { airTimeMs, directedAntennas, sharedChannel } from '../world/radio.ts';
 import type { Fault, Setup } from '../world/setup.ts';
 
-/** `leave`: members disappear permanently at any time, but never the first three. */
+/**
+ * The faults that a situation can include. With `leave`, members disappear permanently, except for
+ * the first three.
+ */
 export const TROUBLES = ['crash', 'pause', 'sleep', 'partition', 'loss', 'leave'] as const;
 export type Trouble = (typeof TROUBLES)[number];
 
-/** `radio`: one transmission reaches all members. `antenna`: a member reaches one other member at a time. */
+/**
+ * The kinds of network. On `radio`, one transmission reaches every member. With `antenna`, a member
+ * can only reach one other member at a time.
+ */
 export const MEDIA = ['links', 'radio', 'antenna'] as const;
 
 export const LOADS = ['light', 'saturated'] as const;
 export const MEMBERS_MAX = 10_000;
 
-/** `rows`: the work fits into one short transaction. `postgres`: it takes longer, or several. */
+/**
+ * The kinds of resource. `rows` means that the task fits in one short transaction, and `postgres`
+ * means that it takes longer or needs several transactions.
+ */
 export const RESOURCES = ['service', 'postgres', 'redis', 'rows'] as const;
 
 export interface Situation {
-  /** From 2 to `MEMBERS_MAX`. */
+  /** The size of the group, from 2 to `MEMBERS_MAX`. */
   readonly members: number;
-  /** How long a message takes. On the radio, the time of a transmission of 16 bytes. */
+  /** The one-way message delay. On a radio, it's the time to transmit 16 bytes. */
   readonly delayMs: number;
   readonly medium: (typeof MEDIA)[number];
-  /** Whether members seldom ask at the same time, or all the time. */
+  /**
+   * Whether members rarely want the lock at the same time (`light`), or always do (`saturated`).
+   */
   readonly load: (typeof LOADS)[number];
   readonly troubles: readonly Trouble[];
-  /** What the holder changes. */
+  /** The kind of resource that the lock holder writes to. */
   readonly resource: (typeof RESOURCES)[number];
-  /** How many members may lie. */
+  /** How many members may be Byzantine. */
   readonly liars: number;
-  /** Whether the resource can compare the token of a request with the highest one that it has seen. */
+  /**
+   * Whether the resource can reject a fencing token that's lower than the highest one it has seen.
+   */
   readonly checksTokens: boolean;
 }
 
-/** What the advisor assumes if nothing else is said. */
+/** The default situation, which the advisor uses for anything that the user doesn't specify. */
 export const USUAL: Situation = {
   members: 5,
   delayMs: 10,
@@ -56,7 +69,7 @@ export function needsThirdMember(situation: Situation): boolean {
   return situation.members === 2 && needsMajority(situation);
 }
 
-/** Longer than any member waits for an answer while nothing fails. */
+/** Returns a timeout that's longer than any response takes when nothing fails. */
 export function patienceMs({ members, delayMs, medium }: Situation): number {
   return delayMs * (medium === 'links' ? 4 : 8 * members);
 }
@@ -80,11 +93,15 @@ function lossy(medium: Medium, loss: number): Medium {
   };
 }
 
-/** In units of the patience: how long the faults of a run last, and how long the members have to recover. */
+/**
+ * How long a run's faults last, and how long members then get to recover, in units of `patienceMs`.
+ */
 const FAULTS = 90;
 export const RECOVERY = 80;
 
-/** A run with the troubles of the situation, at random times. Up to three members ask for the lock. */
+/**
+ * Sets up a run with the situation's faults at random times. Up to three members request the lock.
+ */
 export function setupWithFaults(entry: KnownAlgorithm, situation: Situation, seed: number): Setup {
   const { members, troubles, checksTokens } = situation;
   const random = seededRandom(seed);
@@ -96,7 +113,7 @@ export function setupWithFaults(entry: KnownAlgorithm, situation: Situation, see
     workload: {
       requests: 'each-member',
       requesters: requestersOf(members),
-      // Nearly always one of them holds the lock, so that pauses meet a holder.
+      // Keep the lock busy nearly all the time, so that pauses are likely to hit a holder.
       thinkMs: uniform(0, unitMs / 2),
       holdMs: uniform(unitMs / 2, 1.5 * unitMs),
     },
@@ -112,7 +129,9 @@ export function faultsEndMs(situation: Situation): number {
 
 const PAUSES = 6;
 
-/** The last ones, because the first ones have special tasks in some algorithms. */
+/**
+ * Picks the highest-numbered members, because some algorithms give the lowest ones special roles.
+ */
 function requestersOf(members: number): number[] {
   return Array.from({ length: Math.min(members, 3) }, (_, i) => members - 1 - i);
 }
@@ -130,7 +149,7 @@ function makeFaults(trouble: Trouble, { members, unitMs, seed }: Extent, random:
     case 'loss':
       return [];
     case 'crash':
-      // Each member in turn, and it stays away.
+      // Each seed crashes a different member, which never restarts.
       return [{ atMs, type: 'crash', member: seed % members }];
     case 'leave':
       return everyone
@@ -142,7 +161,7 @@ function makeFaults(trouble: Trouble, { members, unitMs, seed }: Extent, random:
         { atMs: FAULTS * unitMs, type: 'partition', groups: [] },
       ];
     default:
-      // One after the other, so that the rest of the group keeps working.
+      // Pause members one at a time, so that the rest of the group keeps working.
       return Array.from({ length: PAUSES }, (_, i) => ({
         atMs: atMs + 12 * i * unitMs,
         type: 'pause',

@@ -69,7 +69,7 @@ export interface CoordinatorState {
   /** The members that can act as the coordinator. */
   readonly coordinators: readonly number[];
   office: Office | undefined;
-  // The client
+  // Client state
   requests: number;
   /** The current request's number. Only set while the member wants or holds the lock. */
   request: number | undefined;

@@ -28,11 +28,11 @@ export interface MaekawaState {
   readonly id: number;
   readonly quorum: readonly number[];
   highestTime: number;
-  // As an arbiter
+  // Arbiter state
   granted: Request | undefined;
   hasInquired: boolean;
   readonly waiting: Request[];
-  // As a requester
+  // Requester state
   own: number | undefined;
   isInside: boolean;
   hasFailed: boolean;

@@ -78,11 +78,11 @@ export interface LeaseState {
   readonly self: Member;
   readonly owner: Owner;
   readonly everyone: readonly number[];
-  // The acceptor
+  // Acceptor state
   promised: number;
   accepted: Lease | undefined;
   acceptedUntilMs: number;
-  // The proposer
+  // Proposer state
   wants: boolean;
   highestBallot: number;
   attempt: Attempt | undefined;
@@ -104,18 +104,18 @@ export function paxosLease(
 
   function prepare(state: LeaseState, from: number, lease: Lease, now: number): Outputs {
     if (lease.ballot <= state.promised || isTaken(state, lease, now))
-      return refuse(state, from, lease);
+      return reject(state, from, lease);
     state.promised = lease.ballot;
-    return [persist(state), answer(from, 'PROMISE', lease)];
+    return [persist(state), respond(from, 'PROMISE', lease)];
   }
 
   function accept(state: LeaseState, from: number, lease: Lease, now: number): Outputs {
     if (lease.ballot < state.promised || isTaken(state, lease, now))
-      return refuse(state, from, lease);
+      return reject(state, from, lease);
     state.promised = lease.ballot;
     state.accepted = { ballot: lease.ballot, owner: lease.owner };
     state.acceptedUntilMs = now + ttlMs;
-    return [persist(state), answer(from, 'ACCEPTED', lease)];
+    return [persist(state), respond(from, 'ACCEPTED', lease)];
   }
 
   /**
@@ -247,7 +247,7 @@ function persist({ promised, accepted }: LeaseState): Output<never, LeaseRecord>
   return write({ promised, accepted });
 }
 
-function answer(
+function respond(
   to: number,
   type: 'PROMISE' | 'ACCEPTED',
   { ballot, owner }: Lease,
@@ -255,7 +255,7 @@ function answer(
   return send(to, { type, ballot, owner });
 }
 
-function refuse({ promised }: LeaseState, to: number, { ballot, owner }: Lease): Outputs {
+function reject({ promised }: LeaseState, to: number, { ballot, owner }: Lease): Outputs {
   return [send(to, { type: 'REFUSED', ballot, owner, promised })];
 }
 

@@ -42,7 +42,7 @@ export const ricartAgrawala: Algorithm<RicartState, RicartMessage, never> = {
         return [send(state.others, { type: 'REQUEST', time: state.own })];
       case 'message':
         return input.message.type === 'REQUEST'
-          ? answer(state, input.from, input.message.time)
+          ? handleRequest(state, input.from, input.message.time)
           : countReply(state, input.from, input.message.time);
       case 'release':
         return release(state);
@@ -52,7 +52,7 @@ export const ricartAgrawala: Algorithm<RicartState, RicartMessage, never> = {
   },
 };
 
-function answer(state: RicartState, from: number, time: number): Outputs {
+function handleRequest(state: RicartState, from: number, time: number): Outputs {
   const { own, id } = state;
   state.highestTime = Math.max(state.highestTime, time);
   const isOwnFirst = own !== undefined && (own < time || (own === time && id < from));

@@ -5,14 +5,17 @@
  */
 import type { GroupEvent } from '../world/events.ts';
 
-/** From `fromMs` to `toMs` both members believed that they hold the lock. The first one entered first. */
+/**
+ * A period when two members both believed that they held the lock. They're listed in the order that
+ * they acquired it.
+ */
 export interface Overlap {
   readonly members: readonly [number, number];
   readonly fromMs: number;
   readonly toMs: number;
 }
 
-/** An effect of an earlier entry that the resource accepted after one of a later entry. */
+/** A stale write: the resource accepted it after accepting a write from a later holder. */
 export interface StaleEffect {
   readonly atMs: number;
   readonly member: number;
@@ -20,7 +23,9 @@ export interface StaleEffect {
   readonly afterEntry: number;
 }
 
-/** An entry with the token of an earlier one: two leaders in one term. */
+/**
+ * An acquisition that reused an earlier fencing token, such as a second leader in the same term.
+ */
 export interface RepeatedToken {
   readonly atMs: number;
   readonly member: number;
@@ -62,7 +67,10 @@ export class ExclusionCheck {
     return this.#holders.map(({ member }) => member);
   }
 
-  /** Ends all beliefs, so that overlaps that last until the end of the run are counted. */
+  /**
+   * Treats every current holder as having exited, so that overlaps at the end of the run are
+   * counted.
+   */
   finish(atMs: number): void {
     for (const { entry } of this.#holders) this.#end(entry, atMs);
   }

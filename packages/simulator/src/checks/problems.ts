@@ -18,7 +18,10 @@ export interface Checks {
   readonly progress: ProgressCheck;
 }
 
-/** `waitingSinceMs`: a member waits without end if it has waited since that time or before. */
+/**
+ * Lists a run's violations in time order. A member counts as waiting forever if it's been waiting
+ * since `waitingSinceMs` or earlier.
+ */
 export function findProblems({ exclusion, progress }: Checks, waitingSinceMs: number): Problem[] {
   const { overlaps, staleEffects, repeatedTokens } = exclusion;
   const problems: Problem[] = [

@@ -1,7 +1,7 @@
 /** Measures how long members wait, and finds the ones that never get the lock. */
 import type { GroupEvent } from '../world/events.ts';
 
-/** The number, sum and greatest of a series of durations. */
+/** The count, sum, and maximum of a series of durations. */
 export interface Durations {
   count: number;
   sumMs: number;
@@ -15,9 +15,12 @@ function add(durations: Durations, ms: number): void {
 }
 
 export class ProgressCheck {
-  /** From the request to the entry. */
+  /** The time from requesting the lock to acquiring it. */
   readonly acquire: Durations = { count: 0, sumMs: 0, greatestMs: 0 };
-  /** From one holder's exit to the entry of a member that already waited: the synchronization delay. */
+  /**
+   * The time from one holder's exit until a waiting member acquires the lock. Textbooks call this
+   * the synchronization delay.
+   */
   readonly handover: Durations = { count: 0, sumMs: 0, greatestMs: 0 };
   lastEntryMs: number | undefined;
   lastExitMs: number | undefined;
@@ -39,7 +42,7 @@ export class ProgressCheck {
     }
   }
 
-  /** The members that wait, and since when. */
+  /** Maps each waiting member to the time that it started waiting. */
   get waiting(): ReadonlyMap<number, number> {
     return this.#waitingSinceMs;
   }

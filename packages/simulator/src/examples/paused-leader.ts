@@ -31,7 +31,7 @@ export function pausedLeader({ members, checksTokens, seed }: Options): Setup {
     resource: { delayMs: constant(400), checksTokens, writeEveryMs: 1_100 },
     seed,
   };
-  // The seed decides which member leads, so a run without the pause finds it.
+  // The leader depends on the seed, so run once without the pause to find out who it is.
   const { holders } = simulate(healthy, { untilMs: PAUSE.atMs });
   return {
     ...healthy,

@@ -1,6 +1,7 @@
 /**
- * The fault that fencing tokens exist for: member 1 is paused while it holds the lock, member 2 gets the lock, and then member 1
- * wakes up partway through its task and writes. Member 0 grants the lock.
+ * The failure that fencing tokens exist to prevent. Member 1 is paused while it holds the lock, and
+ * member 2 acquires it. Member 1 then wakes up partway through its task and writes. Member 0 is the
+ * coordinator that grants the lock.
  */
 import { coordinator } from '../algorithms/coordinator.ts';
 import { constant, uniform } from '../world/laws.ts';
@@ -23,7 +24,7 @@ export function staleWrite({ checksTokens }: { readonly checksTokens: boolean })
     },
     resource: { delayMs: constant(5), checksTokens },
     faults: [{ ...PAUSE, type: 'pause', member: 1, clock: 'runs' }],
-    // With this one, member 1 asks first.
+    // With this seed, member 1 requests the lock first.
     seed: 10,
   };
 }

@@ -1,4 +1,7 @@
-/** A mobile ad hoc network (MANET) where phones move, join, and leave while a token circulates. A seed gives the ring and the tree the same walks and outages. */
+/**
+ * A mobile ad hoc network (MANET) where phones move, join, and leave while a token circulates. For
+ * a given seed, the ring and the tree see the same movement and outages.
+ */
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { mobileToken, RING, type Topology, TREE } from '../algorithms/mobile-token.ts';
 import { constant, uniform } from '../world/laws.ts';
@@ -13,7 +16,9 @@ const members = 16;
 const sideMeters = 100;
 export const CHURN_MS = 60_000;
 
-/** Phones leave without notice, perhaps with the token, and come back. */
+/**
+ * Sets up moving phones that leave without warning, possibly with the token, and later come back.
+ */
 function walk(topology: Topology, seed: number): Setup {
   const places = randomWalks({ members, sideMeters, metersPerSecond: 2, seed });
   return {
@@ -31,7 +36,7 @@ function walk(topology: Topology, seed: number): Setup {
   };
 }
 
-/** The same walk, but the last phone joins late. */
+/** Like `walk`, except that the last phone joins late. */
 export function churn(topology: Topology, seed: number): Setup {
   const setup = walk(topology, seed);
   const lateJoin: Fault[] = [

@@ -1,4 +1,7 @@
-/** Every algorithm in the catalog, in a healthy data center, so that you can compare them under the same load. */
+/**
+ * Runs every algorithm in the catalog in a healthy data center, so that you can compare them under
+ * the same load.
+ */
 import { CATALOG, canRunWith, type KnownAlgorithm } from '../catalog.ts';
 import { constant, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
@@ -6,7 +9,7 @@ import type { Setup } from '../world/setup.ts';
 import { endsWithLeader, meanWaitMs, staleWrites, stuckMembers } from './metrics.ts';
 import type { Metric, Scenario } from './scenario.ts';
 
-/** Much longer than any response takes. Leases last five times as long. */
+/** A timeout that's much longer than any response takes. Leases last five times as long. */
 const PATIENCE_MS = 100;
 const MEMBERS = 9;
 

@@ -1,4 +1,7 @@
-/** Distributed builds on laptops that sleep most of the time. The laptop with the lease uploads the artifact. */
+/**
+ * Distributed builds on laptops that sleep most of the time. The laptop with the lease uploads the
+ * artifact.
+ */
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { allMembers } from '../machine.ts';
 import { quorumAvailability } from '../theory/forms.ts';
@@ -9,10 +12,10 @@ import { staleWrites, stuckMembers } from './metrics.ts';
 import { combination, type Metric, type Scenario, type Variant } from './scenario.ts';
 
 const LAPTOPS = 7;
-/** Each is awake a third of the time. */
+/** Each laptop is awake for one part in three. */
 const PARTS = 3;
 const TTL_MS = 10_000;
-/** The laptops that sleep do so from this time on. It falls into the second lease. */
+/** When the sleeping laptops fall asleep, which is during the second lease. */
 const ASLEEP_MS = 700;
 
 const group: Omit<Setup, 'workload' | 'faults' | 'seed'> = {
@@ -21,7 +24,9 @@ const group: Omit<Setup, 'workload' | 'faults' | 'seed'> = {
   medium: links({ delayMs: constant(10) }),
 };
 
-/** The laptop that has the lease sleeps for a minute, and uploads when it wakes up. */
+/**
+ * Sets up a run where the laptop with the lease sleeps for a minute, and uploads when it wakes up.
+ */
 function sleeper(clock: 'runs' | 'stops', checksTokens: boolean): Variant['setup'] {
   const sleep: Fault = { atMs: 2_000, type: 'pause', member: 1, forMs: 60_000, clock };
   return (seed) => ({

@@ -1,4 +1,7 @@
-/** A CDN with ten regions of 1,000 caches each. Two purges of the same page go out half a second apart, each with a new version. */
+/**
+ * A CDN with ten regions of 1,000 caches each. Two purges of the same page go out half a second
+ * apart, each with a new version.
+ */
 import { purge } from '../algorithms/purge.ts';
 import type { Outcome } from '../simulate.ts';
 import { overtakingProbability } from '../theory/forms.ts';
@@ -9,13 +12,15 @@ import type { Metric, Scenario, Variant } from './scenario.ts';
 export const REGIONS = 10;
 export const CACHES_EACH = 1_000;
 const CACHES = REGIONS * CACHES_EACH;
-/** The sequencer and the regional leaders come first. */
+/** The first cache's member ID. The sequencer and the regional leaders have the IDs below it. */
 export const FIRST_CACHE = 1 + REGIONS;
 const GLOBAL_MS = 100;
 const REGION_MS = 20;
 const APART_MS = 500;
 
-/** Messages between regions take longer than those to a cache. */
+/**
+ * Returns a delay that uses `toCacheMs` for messages to caches, and `GLOBAL_MS` between regions.
+ */
 function delay(toCacheMs: Law): Delay {
   return (random, { to }) => (to > REGIONS ? toCacheMs(random) : GLOBAL_MS);
 }
@@ -29,7 +34,7 @@ function purges(count: number, toCacheMs: Law, comparesTokens: boolean): Variant
       requests: 'each-member',
       requesters: [1],
       requestsEach: count,
-      // The next purge begins with a question to the sequencer.
+      // Subtract the round trip to the sequencer, which each purge needs to get its number.
       thinkMs: constant(APART_MS - 2 * GLOBAL_MS),
       holdMs: constant(0),
     },
@@ -55,7 +60,10 @@ export function listAppliedPurges({ trace }: Outcome): AppliedPurge[] {
     }));
 }
 
-/** `behind` is still waiting for the latest purge. `reverted` applied an older purge on top of a newer one. Both are stale. */
+/**
+ * `behind` is still waiting for the latest purge, and `reverted` applied an older purge on top of a
+ * newer one. Both are stale.
+ */
 export type CacheState = 'fresh' | 'behind' | 'reverted';
 
 /** Returns the state of every cache after the given purges. */
@@ -71,7 +79,10 @@ export function findCacheStates(applied: readonly AppliedPurge[], latest: number
   });
 }
 
-/** Every requested purge counts, so caches are also stale if a purge never got its number. */
+/**
+ * The share of caches that don't have the latest version. That's the last purge requested, even if
+ * the sequencer never numbered it.
+ */
 const staleCaches = (theory: number): Metric => ({
   what: 'Caches left stale',
   unit: 'share',
@@ -108,7 +119,8 @@ export const cdn: Scenario = {
         {
           what: 'Time to reach the last cache',
           unit: 'ms',
-          // To the sequencer and back, to the other regions, and to their caches.
+          // That's a round trip to the sequencer, one hop to the other regions, and one to their
+          // caches.
           theory: 2 * GLOBAL_MS + GLOBAL_MS + REGION_MS,
           measure: ({ trace }) =>
             (trace.findLast(({ type }) => type === 'write')?.atMs ?? Number.NaN) -

@@ -44,7 +44,7 @@ function summarize(
   const measured = isLimit ? largest(samples) : mean(samples);
   const error = isLimit || isExhaustive ? 0 : meanError(samples);
   if (theory === undefined) return { ...metric, measured, error, agrees: true };
-  // Simulated times are rounded.
+  // Allow a tiny margin for floating-point error in the simulated times.
   const rounding = 1e-9 * Math.abs(theory);
   const excess = isLimit ? measured - theory : Math.abs(measured - theory);
   return { ...metric, measured, error, agrees: excess <= error + rounding };

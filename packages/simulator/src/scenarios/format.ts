@@ -1,9 +1,9 @@
-/** Formats figures for people. */
+/** Formats measurements for display. */
 import type { Metric, Unit } from './scenario.ts';
 
 const NONE = '–';
 
-/** Keeps three significant digits, or every digit of a whole number. */
+/** Rounds to three significant digits, or to a whole number for values of 100 or more. */
 function round(value: number): string {
   const isWhole = Math.abs(value) >= 100;
   const rounded = isWhole ? Math.round(value) : Number(value.toPrecision(3));

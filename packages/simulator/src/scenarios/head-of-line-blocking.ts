@@ -1,4 +1,7 @@
-/** Head-of-line blocking: a token ring runs over a switch that also carries 9 KB jumbo frames, and the token waits behind them. */
+/**
+ * Head-of-line blocking: a token ring runs over a switch that also carries 9 KB jumbo frames, and
+ * the token waits behind them.
+ */
 import { tokenRing } from '../algorithms/token-ring.ts';
 import type { Outcome } from '../simulate.ts';
 import { constant, uniform } from '../world/laws.ts';
@@ -37,7 +40,10 @@ function waits({ trace }: Outcome): number[] {
   return trace.flatMap((event) => (event.type === 'send' ? (event.queueing?.waitMs ?? []) : []));
 }
 
-/** There's only one token, so it's gone if its last hop was dropped, or reached a host that never read it. */
+/**
+ * Returns whether the ring's only token is gone, because its last hop was dropped or reached a host
+ * that never read it.
+ */
 function isTokenLost({ trace, endMs }: Outcome): boolean {
   const last = trace.findLast(({ type }) => type === 'send' || type === 'receive');
   return last?.type === 'send' && (last.arrivesAtMs === LOST || last.arrivesAtMs <= endMs);

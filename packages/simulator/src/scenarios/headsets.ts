@@ -1,4 +1,7 @@
-/** Augmented reality headsets in one room. A change has to be confirmed within the 9 ms that each frame has to spare. */
+/**
+ * Augmented reality headsets in one room. A change has to be confirmed within the 9 ms that each
+ * frame has to spare.
+ */
 import { coordinatorWithBackup } from '../algorithms/coordinator-with-backup.ts';
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
@@ -23,7 +26,7 @@ const backup = coordinatorWithBackup({
   office: { ttlMs: TTL_MS, retryAfterMs: RETRY_MS },
 });
 
-/** Headsets 2 to 7 ask in turn. */
+/** Sets up a room where headsets 2 through 7 take turns requesting the lock. */
 function room(algorithm: Algorithm, faults: readonly Fault[] = []): Variant['setup'] {
   return (seed): Setup => ({
     algorithm,
@@ -32,7 +35,7 @@ function room(algorithm: Algorithm, faults: readonly Fault[] = []): Variant['set
     workload: {
       requests: 'in-turn',
       requesters: [2, 3, 4, 5, 6, 7],
-      // Longer than a new coordinator waits before its first grant.
+      // Wait longer than a new coordinator does before its first grant.
       thinkMs: constant(400),
       holdMs: constant(1),
     },
@@ -42,7 +45,10 @@ function room(algorithm: Algorithm, faults: readonly Fault[] = []): Variant['set
   });
 }
 
-/** The median leaves out a failover, which has its own metric. Only one headset waits at a time. */
+/**
+ * Returns the median wait, assuming that only one headset waits at a time. We use the median to
+ * exclude the failover, which has its own metric.
+ */
 function medianWaitMs({ trace }: Outcome): number {
   const waitsMs: number[] = [];
   let requestedMs = 0;
@@ -81,7 +87,8 @@ export const headsets: Scenario = {
     },
     {
       name: 'Primary-backup coordinator, primary crashes',
-      // Member 1 wins the first election. It crashes at different times between two renewals of its office.
+      // Member 1 wins the first election. Each seed crashes it at a different point between two
+      // renewals of its lease.
       setup: (seed) => room(backup, [{ atMs: 500 + 10 * seed, type: 'crash', member: 1 }])(seed),
       ...RUN,
       runs: 20,
@@ -91,7 +98,8 @@ export const headsets: Scenario = {
           what: 'Longest interruption',
           unit: 'ms',
           isLimit: true,
-          // The office ends, the backup asks for it, old grants end, and the headset repeats its question.
+          // The worst case adds up four waits: the primary's lease expires, the backup acquires it,
+          // the old grants expire, and the headset retries its request.
           theory:
             2 * TTL_MS * (1 + DRIFT) +
             2 * RETRY_MS +

@@ -1,4 +1,6 @@
-/** A lock service with a primary server and a backup: how long clients wait when the primary crashes. */
+/**
+ * Measures how long clients wait when a lock service's primary crashes and its backup takes over.
+ */
 import { coordinatorWithBackup } from '../algorithms/coordinator-with-backup.ts';
 import { meanFailoverMs } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
@@ -26,7 +28,7 @@ export const lockService: Scenario = {
         algorithm: coordinatorWithBackup({ ttlMs: GRANT_MS, office }),
         members: 5,
         medium: links({ delayMs: constant(DELAY_MS) }),
-        // One client holds the lock when the primary crashes, the other one waits.
+        // When the primary crashes, one client holds the lock and the other is waiting.
         workload: {
           requests: 'each-member',
           requesters: [3, 4],
@@ -35,7 +37,8 @@ export const lockService: Scenario = {
           holdMs: constant(Number.POSITIVE_INFINITY),
         },
         seed,
-        // Member 1 wins the first election. It crashes at any time between two renewals.
+        // Member 1 wins the first election. Each seed crashes it at a different point between
+        // renewals.
         faults: [
           {
             atMs: CRASH_MS + (office.renewEveryMs * (seed % RUNS)) / RUNS,
@@ -56,11 +59,14 @@ export const lockService: Scenario = {
           theory:
             meanFailoverMs({
               ...office,
-              // The backup asks after one to two times `RETRY_MS`. The mean rest of such an interval is 7/9 of it.
+              // The backup retries every one to two `RETRY_MS`. From a random moment, its next
+              // attempt is 7/9 of `RETRY_MS` away on average, which is like polling at twice that
+              // interval.
               pollEveryMs: (14 / 9) * RETRY_MS,
               acquireMs: 4 * DELAY_MS,
             }) +
-            // The voters count from the arrival of the renewal. The old grants end, and the new one travels.
+            // Add the time for the last renewal to reach the voters, for the old grants to expire,
+            // and for the new grant to reach the client.
             DELAY_MS +
             GRANT_MS * (1 + DRIFT) +
             DELAY_MS,

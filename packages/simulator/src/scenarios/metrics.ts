@@ -2,7 +2,10 @@
 import type { Outcome } from '../simulate.ts';
 import type { Metric } from './scenario.ts';
 
-/** Safety for a scenario with a resource. Holders may overlap there, as long as no stale write gets through. */
+/**
+ * The safety metric for a scenario with a resource. Holders may overlap, as long as no stale write
+ * is accepted.
+ */
 export function staleWrites(what: string, theory?: number): Metric {
   return {
     what,
@@ -13,7 +16,7 @@ export function staleWrites(what: string, theory?: number): Metric {
   };
 }
 
-/** Safety for a scenario without a resource, where nothing can stop a second holder. */
+/** The safety metric for a scenario without a resource, where nothing can stop a second holder. */
 export function holdersAtOnce(what: string, theory?: number): Metric {
   return { what, unit: 'count', theory, required: { atMost: 1 }, measure: countHolders };
 }
@@ -25,7 +28,10 @@ function countHolders({ exclusion: { overlaps } }: Outcome): number {
   }, 1);
 }
 
-/** Safety for an election with terms. A deposed leader may linger, but never in its successor's term. */
+/**
+ * The safety metric for an election with terms. A deposed leader may linger, but it must never
+ * share a term with its successor.
+ */
 export function leadersPerTerm(what: string, theory?: number): Metric {
   return {
     what,
@@ -36,7 +42,10 @@ export function leadersPerTerm(what: string, theory?: number): Metric {
   };
 }
 
-/** Liveness for a lock: counts the members that waited for the last tenth of the run while nobody held the lock. */
+/**
+ * The liveness metric for a lock. It counts the members that waited for the whole last tenth of the
+ * run while nobody held the lock.
+ */
 export function stuckMembers(what: string): Metric {
   return {
     what,
@@ -50,7 +59,7 @@ export function stuckMembers(what: string): Metric {
   };
 }
 
-/** Liveness for an election: the share of runs that finish with a leader. */
+/** The liveness metric for an election, which is the share of runs that finish with a leader. */
 export function endsWithLeader(what: string, atLeast = 1): Metric {
   return {
     what,

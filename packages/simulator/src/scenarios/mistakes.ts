@@ -1,4 +1,7 @@
-/** The classic mistakes as a scenario, so that the page and the terminal can show each one next to its fix. */
+/**
+ * Presents the classic mistakes as a scenario, so that the web page and the CLI can show each one
+ * next to its fix.
+ */
 import { MISTAKES, type Mistake } from '../broken.ts';
 import { holdersAtOnce, leadersPerTerm, staleWrites, stuckMembers } from './metrics.ts';
 import type { Metric, Scenario, Variant } from './scenario.ts';

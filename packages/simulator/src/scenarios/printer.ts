@@ -1,4 +1,7 @@
-/** A campus printer. A laptop is closed in the middle of a print job, and resumes after another laptop has started printing. */
+/**
+ * A campus printer. A laptop is closed in the middle of a print job, and resumes after another
+ * laptop has started printing.
+ */
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
@@ -16,13 +19,13 @@ function printing(checksTokens: boolean): Variant['setup'] {
       requests: 'each-member',
       requesters: [0, 1],
       requestsEach: 1,
-      // The first page comes at once, the last one after a minute.
+      // A job prints its first page immediately, and its last page a minute later.
       thinkMs: constant(SECOND_MS),
       holdMs: constant(60 * SECOND_MS),
     },
     resource: { delayMs: constant(20), checksTokens },
     seed,
-    // If two ask at the same time, the one with the higher number is first.
+    // Pause member 1, because the higher-numbered laptop wins when both request the lock at once.
     faults: [
       { atMs: 5 * SECOND_MS, type: 'pause', member: 1, forMs: 70 * SECOND_MS, clock: 'stops' },
     ],

@@ -1,4 +1,4 @@
-/** Robots that share one charging pad, when the radio network between them splits while a robot charges. */
+/** Robots share one charging pad, and their radio network splits while one of them is charging. */
 import { bully } from '../algorithms/bully.ts';
 import { paxosLease } from '../algorithms/paxos-lease.ts';
 import type { Algorithm } from '../machine.ts';

@@ -1,4 +1,7 @@
-/** An active and a standby router: what happens when machines fail, or when only the cable between the routers does. */
+/**
+ * An active router and a standby. Shows what happens when machines fail, and when only the cable
+ * between the routers does.
+ */
 import { bully } from '../algorithms/bully.ts';
 import { PAIR } from '../algorithms/pair-with-witness.ts';
 import { paxosLease } from '../algorithms/paxos-lease.ts';
@@ -11,9 +14,9 @@ import { combination, type Metric, type Scenario, type Variant } from './scenari
 
 const lease = { ttlMs: 3_000, renewEveryMs: 1_000, retryAfterMs: 100 };
 const FAILURE_MS = 1_500;
-/** By then a lease from before the failure has ended. */
+/** When the run ends. By then, any lease from before the failure has expired. */
 const UNTIL_MS = 8_000;
-/** Each machine works three quarters of the time. */
+/** Each machine is up three quarters of the time. */
 const PARTS = 4;
 const UP = 1 - 1 / PARTS;
 
@@ -25,13 +28,14 @@ function failing(algorithm: Algorithm, members: number): Variant['setup'] {
     workload: PAIR,
     medium: links({ delayMs: constant(1) }),
     faults: allMembers({ members })
-      // In the first run, only router 1 fails. With a witness, it is the active one.
+      // Shift the members so that only router 1 fails in the first run. If there's a witness,
+      // that's the active router.
       .filter((member) => combination(seed, (member + members - 1) % members, PARTS) === 1)
       .map((member) => ({ atMs: FAILURE_MS, type: 'crash', member })),
   });
 }
 
-/** After the cut, the routers 0 and 1 reach the witness, but not each other. */
+/** Sets up a cable cut, after which routers 0 and 1 can reach the witness but not each other. */
 function cut(algorithm: Algorithm, members: number): Variant['setup'] {
   const delayMs: Delay = (_, { from, to }, nowMs) =>
     from + to === 1 && nowMs >= FAILURE_MS ? LOST : 1;

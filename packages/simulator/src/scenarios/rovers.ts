@@ -1,4 +1,7 @@
-/** Rovers so far apart that a message takes ten minutes, each with an antenna that reaches one partner at a time. */
+/**
+ * Rovers that are so far apart that a message takes ten minutes. Each has an antenna that reaches
+ * one partner at a time.
+ */
 import { bully } from '../algorithms/bully.ts';
 import { coordinator } from '../algorithms/coordinator.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
@@ -47,7 +50,10 @@ function lock(name: string, algorithm: Algorithm, waitMs: number, messages: numb
   };
 }
 
-/** A rover checks on a healthy leader, and takes over if the response doesn't arrive before the timeout. */
+/**
+ * Sets up a run where a rover checks on a healthy leader, and takes over if the response doesn't
+ * arrive before the timeout.
+ */
 function suspicion(timeoutMs: number, delayMs: Law): Variant['setup'] {
   return (seed) => ({
     algorithm: bully({ answerWithinMs: timeoutMs }),
@@ -98,7 +104,8 @@ export const rovers: Scenario = {
     {
       name: 'Bully, 24-minute timeout, random delays',
       isMeantToFail: true,
-      // Shifts the seeds so that the first run, which the page opens, is one of the few with a false alarm.
+      // Shift the seeds so that the first run, which the web page opens, is one of the few with a
+      // false alarm.
       setup: (seed) => jittery(seed - 1),
       untilMs: 3 * ROUND_TRIP_MS,
       runs: 1_000,

@@ -1,4 +1,7 @@
-/** The shape of every scenario: a system, the ways its members can coordinate, and what to measure for each way. */
+/**
+ * Defines a scenario: a system, the ways that its members can coordinate, and what to measure for
+ * each of those ways.
+ */
 import type { Outcome } from '../simulate.ts';
 import type { Setup } from '../world/setup.ts';
 
@@ -6,7 +9,7 @@ export interface Scenario {
   /** The ID on the command line and in URLs. */
   readonly name: string;
   readonly title: string;
-  /** What the runs show. */
+  /** A summary of what the scenario's runs show. */
   readonly statement: string;
   /** The variants that suit the system come first. */
   readonly variants: readonly Variant[];
@@ -17,13 +20,19 @@ export interface Variant {
   readonly name: string;
   /** What the reader should know about this variant, beyond the scenario's statement. */
   readonly note?: string;
-  /** Marks a variant that's meant to fail. Only tests read this, because verdicts come from measurements. */
+  /**
+   * Marks a variant that's meant to fail. Only tests read this, because verdicts come from
+   * measurements.
+   */
   readonly isMeantToFail?: boolean;
   setup(seed: number): Setup;
   readonly untilMs: number;
-  /** Whether the metrics need every event. */
+  /** Whether to record a full trace, because the metrics need every event. */
   readonly isTraced?: boolean;
-  /** How many runs to measure, with the seeds 1, 2, 3, and so on. The page opens the first one. The default is 1. */
+  /**
+   * How many runs to measure, using the seeds 1, 2, 3, and so on. Defaults to 1. The web page opens
+   * the first run.
+   */
   readonly runs?: number;
   /** Whether the runs cover every possible case, rather than a random sample. */
   readonly isExhaustive?: boolean;
@@ -37,7 +46,9 @@ type Requirement = { readonly atMost: number } | { readonly atLeast: number };
 export interface Metric {
   readonly what: string;
   readonly unit: Unit;
-  /** What theory predicts, if there's a closed form. A broken variant can match its prediction exactly. */
+  /**
+   * What theory predicts, if there's a closed form. Even a broken variant can match its prediction.
+   */
   readonly theory?: number | undefined;
   /** Reports the largest sample instead of the mean, and treats `theory` as an upper bound. */
   readonly isLimit?: boolean;
@@ -48,8 +59,9 @@ export interface Metric {
 }
 
 /**
- * Returns one digit of `seed`, from 0 to `parts - 1`. Over `parts ** members` consecutive seeds, every combination of the
- * members' digits occurs exactly once, so shares of these runs are exact probabilities.
+ * Returns one digit of `seed`, from 0 to `parts - 1`. Over `parts ** members` consecutive seeds,
+ * every combination of the members' digits occurs exactly once, so a share of those runs is an
+ * exact probability.
  */
 export function combination(seed: number, member: number, parts: number): number {
   return Math.floor(seed / parts ** member) % parts;

@@ -1,3 +1,5 @@
+/** Tests that every scenario matches theory and gets the expected verdict. */
+
 import { describe, expect, test } from 'vitest';
 import { MISTAKES } from '../broken.ts';
 import { simulate } from '../simulate.ts';
@@ -23,7 +25,7 @@ test('every classic mistake can be run as a scenario', () => {
   expect(failing.map(({ name }) => name)).toEqual(MISTAKES.map(({ name }) => name));
 });
 
-test('the first run of the routers shows what the witness is good for', () => {
+test("in the first router run, the standby takes over with the witness's vote when the active router crashes", () => {
   const [{ setup, untilMs }] = routers.variants as [(typeof routers.variants)[0]];
   const { holders } = simulate(setup(1), { untilMs });
   expect({ faults: setup(1).faults, holders }).toEqual({

@@ -32,7 +32,8 @@ function light(
       members: LIGHTS,
       medium: sharedChannel(channel),
       workload: {
-        // Each light once, and member 0 last, because it has the token at first.
+        // Each light requests the lock once. Member 0 goes last, because it starts out with the
+        // token.
         requests: 'in-turn',
         requesters: [...allMembers({ members: LIGHTS }).slice(1), 0],
         requestsEach: 1,

@@ -21,8 +21,8 @@ type State = ReturnType<typeof quiet.start>;
 type Record = Parameters<typeof quiet.start>[1];
 
 /**
- * Runs the election of each tenant in every server. Only the leaders of tenant 0 are shown. Without `separates`, servers do not
- * look at the tenant of a message.
+ * Runs every tenant's election on each server, but only reports tenant 0's leaders. If `separates`
+ * is false, servers ignore the tenant ID in messages.
  */
 function elections(
   tenants: readonly (typeof quiet)[],
@@ -75,7 +75,10 @@ function leadersOf({ trace }: Outcome): readonly GroupEvent[] {
   return trace.filter((event) => event.type === 'enter' || event.type === 'exit');
 }
 
-/** Compares the quiet tenant's leaders with the ones it gets in the same run without its noisy neighbor. */
+/**
+ * Measures whether the noisy tenant changes the quiet tenant's leaders, by repeating the run
+ * without the noisy tenant.
+ */
 const disturbed = (theory: number): Metric => ({
   what: 'Runs that disturb the quiet tenant',
   unit: 'share',

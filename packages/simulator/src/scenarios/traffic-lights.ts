@@ -30,7 +30,7 @@ function corridor(memory: 'kept' | 'lost'): Variant['setup'] {
       writeMs: WRITE_MS,
       seed,
     };
-    // The seed decides which light coordinates, so a run without the power cut finds it.
+    // The leader depends on the seed, so run once without the outage to find out which light it is.
     const [spared = 0] = simulate(healthy, { untilMs: CUT_MS }).holders;
     const others = otherMembers({ id: spared, members: healthy.members });
     const faults: readonly Fault[] = [

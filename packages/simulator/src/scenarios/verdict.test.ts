@@ -1,3 +1,5 @@
+/** Tests how measurements are judged against their requirements. */
+
 import { expect, test } from 'vitest';
 import type { Figure } from './figures.ts';
 import { judge } from './verdict.ts';
@@ -25,7 +27,7 @@ test.each([
   [{ atMost: 0.18 }, true],
   [{ atLeast: 0.19 }, false],
   [{ atLeast: 0.2 }, true],
-])('measuring 19%% against %j is broken: %s', (required, isBroken) => {
+])('a measurement of 19%% with the requirement %j gives isBroken: %s', (required, isBroken) => {
   expect(judge([{ ...stale, required }]).isBroken).toBe(isBroken);
 });
 

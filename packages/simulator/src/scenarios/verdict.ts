@@ -1,4 +1,7 @@
-/** Decides from measurements whether a run or a variant is broken. The page and the terminal both get their verdicts here. */
+/**
+ * Decides from measurements whether a run or a variant is broken. The web page and the CLI both get
+ * their verdicts here.
+ */
 import { type Figure, measureVariant } from './figures.ts';
 import { formatFigure, formatRequirement } from './format.ts';
 import type { Variant } from './scenario.ts';
@@ -17,7 +20,7 @@ export interface VariantReport {
   readonly figures: readonly Figure[];
 }
 
-/** A requirement that couldn't be measured counts as missed. */
+/** Returns whether a figure misses its requirement. A figure that couldn't be measured does. */
 export function isMissed({ required, measured }: Figure): boolean {
   if (!required) return false;
   return !('atMost' in required ? measured <= required.atMost : measured >= required.atLeast);

@@ -12,11 +12,11 @@ export type ElectionCost = (group: Group) => Cost;
 export function bullyCost(answerWithinMs: number): ElectionCost {
   return ({ members: n, delayMs }) => {
     // Every live member contacts all higher members, and each live one responds.
-    const questions = (n * (n - 1)) / 2;
-    const answers = ((n - 1) * (n - 2)) / 2;
+    const requests = (n * (n - 1)) / 2;
+    const responses = ((n - 1) * (n - 2)) / 2;
     return {
-      messages: questions + answers + n - 2,
-      transmissions: n - 1 + answers + 1,
+      messages: requests + responses + n - 2,
+      transmissions: n - 1 + responses + 1,
       delayMs: delayMs + answerWithinMs,
     };
   };

@@ -1,3 +1,5 @@
+/** Tests the event queue against a sorted array. */
+
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { EventQueue } from './event-queue.ts';

@@ -4,7 +4,7 @@
  */
 export class EventQueue<T> {
   size = 0;
-  /** The time of the event that was removed last. */
+  /** The time of the most recently removed event. */
   nowMs = 0;
   #added = 0;
   #times = new Float64Array(64);
@@ -42,7 +42,7 @@ export class EventQueue<T> {
     let at = from;
     while (at > 0) {
       const parent = (at - 1) >> 2;
-      // The event was added last, so it stays behind events of the same time.
+      // The new event is the latest one added, so it stays behind any events with the same time.
       if (this.#times[parent]! <= time) break;
       this.#move(parent, at);
       at = parent;

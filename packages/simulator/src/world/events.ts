@@ -5,8 +5,8 @@ import type { Queueing } from './network.ts';
 import type { Fault } from './setup.ts';
 
 /**
- * Events of the group: what members believe, and what the resource accepted. `entry` numbers the entries of all members
- * in the order in which they happened. No member knows it.
+ * Events that show what members believe and what the resource accepted. `entry` numbers all
+ * acquisitions in the order that they really happened, which the members themselves can't see.
  */
 export type GroupEvent = { readonly atMs: number } & (
   | { readonly type: 'request'; readonly member: number }
@@ -16,7 +16,9 @@ export type GroupEvent = { readonly atMs: number } & (
       readonly entry: number;
       readonly token: number | undefined;
     }
-  /** `why` the member no longer holds: it released, its deadline passed, or it crashed. */
+  /**
+   * A member stopped holding the lock, because it released it, its lease expired, or it crashed.
+   */
   | {
       readonly type: 'exit';
       readonly member: number;
@@ -34,11 +36,13 @@ export type GroupEvent = { readonly atMs: number } & (
       readonly mark: number | undefined;
     }
   | { readonly type: 'fault'; readonly fault: Fault }
-  /** The end of a pause. */
+  /** A paused member resumed. */
   | { readonly type: 'resume'; readonly member: number }
 );
 
-/** Events that are recorded only for a trace. `id` connects the sending of a message with its arrival. */
+/**
+ * Events that are only recorded in a trace. A message's `send` and `receive` events share an `id`.
+ */
 type DetailEvent = { readonly atMs: number } & (
   | {
       readonly type: 'send';
@@ -46,7 +50,7 @@ type DetailEvent = { readonly atMs: number } & (
       readonly from: number;
       readonly to: number;
       readonly message: Message;
-      /** `Infinity` if the message is lost. */
+      /** When the message will arrive, or `Infinity` if it's lost. */
       readonly arrivesAtMs: number;
       readonly queueing: Queueing | undefined;
     }
@@ -65,8 +69,10 @@ export type TraceEvent = GroupEvent | DetailEvent;
 
 export interface Observer {
   group(event: GroupEvent): void;
-  /** Costs time, so only a trace should have it. */
+  /**
+   * Receives every message, timer, and write. This slows down the run, so only set it for a trace.
+   */
   detail?(event: DetailEvent): void;
-  /** Called whenever the state, the timers or the clock of a host may have changed. */
+  /** Called whenever a host's state, timers, or clock may have changed. */
   inspect?(host: Host, atMs: number): void;
 }

@@ -4,7 +4,7 @@
 import type { Random } from '../../../holdfast/src/base/random.ts';
 import type { Message, Output } from '../machine.ts';
 
-/** What can happen to a host. While it is busy, these events wait in its inbox. */
+/** The events that a host can receive. They wait in its inbox while it's busy. */
 export type HostEvent =
   | {
       readonly type: 'message';
@@ -25,7 +25,7 @@ export type HostEvent =
   /** The application has finished what it needed the lock for. */
   | { readonly type: 'finish'; readonly member: number; readonly entry: number };
 
-/** Outputs that wait for a durable write. */
+/** A durable write in progress, with the outputs that have to wait for it. */
 export interface UnfinishedWrite {
   readonly record: unknown;
   readonly outputs: readonly Output[];
@@ -35,24 +35,24 @@ export interface UnfinishedWrite {
 export class Host {
   readonly id: number;
   readonly random: Random;
-  /** How fast its clock runs. */
+  /** The speed of this host's clock, relative to real time. */
   readonly rate: number;
   state: unknown;
   record: unknown;
   isRunning = false;
   starts = 0;
-  /** While it is paused or writes: the time at which it continues. */
+  /** When the host will resume, if it's paused or in the middle of a durable write. */
   busyUntilMs: number | undefined;
   write: UnfinishedWrite | undefined;
   readonly inbox: HostEvent[] = [];
-  /** The times of its timers, on its own clock. */
+  /** When each timer fires, according to this host's own clock. */
   readonly timers: Map<string, number> = new Map();
-  /** The number of its current entry, if it believes that it holds the lock. */
+  /** The number of this host's current acquisition, if it believes that it holds the lock. */
   entry: number | undefined;
   token: number | undefined;
   isWaiting = false;
   requests = 0;
-  /** Messages from and to this host arrive at this time or later. */
+  /** Messages to and from this host are held back until this time. */
   delayedUntilMs = 0;
   /** The total time that this host's clock has been stopped. */
   stoppedMs = 0;
@@ -67,12 +67,15 @@ export class Host {
     return (nowMs - this.stoppedMs) * this.rate;
   }
 
-  /** The time at which the host's clock will show `localMs`, if it does not stop until then. */
+  /**
+   * Returns the real time at which this host's clock will show `localMs`, unless it stops before
+   * then.
+   */
   realTime(localMs: number): number {
     return localMs / this.rate + this.stoppedMs;
   }
 
-  /** Loses everything but the durable record. */
+  /** Crashes the host, which loses everything except its durable record. */
   crash(): void {
     this.isRunning = false;
     this.busyUntilMs = undefined;

@@ -13,7 +13,7 @@ export const uniform =
   (random) =>
     fromMs + (toMs - fromMs) * random.next();
 
-/** At least `leastMs`, and `meanMs` more on average. */
+/** An exponential distribution with mean `meanMs`, shifted up by `leastMs`. */
 export const exponential =
   (meanMs: number, leastMs = 0): Law =>
   (random) =>

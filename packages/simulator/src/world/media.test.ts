@@ -1,3 +1,5 @@
+/** Tests the simulated network media: switches, radio channels, antennas, and moving members. */
+
 import { describe, expect, test } from 'vitest';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
@@ -8,7 +10,7 @@ import { directedAntennas, sharedChannel } from './radio.ts';
 import type { Setup } from './setup.ts';
 import { frameMs, type Switch, switched } from './switch.ts';
 
-describe('a switch with frames of 9 KB', () => {
+describe('a switch that also carries 9 KB frames', () => {
   const options: Switch = {
     gigabitsPerSecond: 1,
     discipline: 'strict-priority',
@@ -18,7 +20,7 @@ describe('a switch with frames of 9 KB', () => {
   const frame = frameMs(options, 9_000);
   const waits = (changes: Partial<Switch>, count: number): number[] => {
     const port = switched({ ...options, ...changes })(1, seededRandom(7));
-    // Far enough apart that no message waits for the one before.
+    // Space the messages out so that none has to wait for the previous one.
     return Array.from({ length: count }, (_, i) => {
       const nowMs = i * 0.7301;
       return port.arrivalMs({ from: 0, to: 0, bytes: 16 }, nowMs) - nowMs - frameMs(options, 16);
@@ -27,14 +29,14 @@ describe('a switch with frames of 9 KB', () => {
   const mean = (values: readonly number[]): number =>
     values.reduce((sum, value) => sum + value, 0) / values.length;
 
-  test('delays a message with priority by at most one frame', () => {
+  test('delays a high-priority message by at most one frame', () => {
     expect(frame).toBeCloseTo(0.072_304, 9);
     const all = waits({}, 20_000);
     expect(Math.max(...all)).toBeLessThanOrEqual(frame + 1e-9);
     expect(mean(all) / ((0.6 * frame) / 2)).toBeCloseTo(1, 1);
   });
 
-  test('control: delays it by the whole queue without priority', () => {
+  test("control: delays a message by the whole queue if it doesn't have priority", () => {
     const all = waits({ discipline: 'fifo' }, 20_000);
     expect(Math.max(...all)).toBeGreaterThan(3 * frame);
     expect(mean(all) / ((0.6 * frame) / (2 * (1 - 0.6)))).toBeCloseTo(1, 1);
@@ -54,7 +56,7 @@ const setup: Omit<Setup, 'medium'> = {
   seed: 1,
 };
 
-test('on a shared channel, one transmission follows the other', () => {
+test('a shared radio channel carries one transmission at a time', () => {
   const medium = sharedChannel({ kilobitsPerSecond: 250 });
   const { progress, traffic } = simulate({ ...setup, medium }, { entries: 1 });
   expect(traffic).toMatchObject({ transmissions: 5, messages: 8 });
@@ -65,7 +67,7 @@ test.each([
   [1, 4_800],
   [2, 2_400],
   [4, 1_200],
-])('with %i antennas, a member asks four others in %i s', (antennas, seconds) => {
+])('with %i antennas, getting replies from four other members takes %i s', (antennas, seconds) => {
   const medium = directedAntennas({ delayMs: 600_000, antennas });
   const { progress } = simulate({ ...setup, medium }, { entries: 1 });
   expect(progress.acquire.sumMs).toBe(seconds * 1_000);
@@ -77,7 +79,7 @@ test('light takes 3.3 µs to travel a kilometer', () => {
   expect(ms).toBeCloseTo(0.003_335_6, 6);
 });
 
-test('members that walk lose their connections and find others', () => {
+test('randomly moving members go in and out of range of each other', () => {
   const places = randomWalks({ members: 2, sideMeters: 100, metersPerSecond: 1, seed: 3 });
   const area = { places, sideMeters: 100, rangeMeters: 50 };
   const isConnected = Array.from({ length: 100 }, (_, i) => isInRange(area, [0, 1], i * 10_000));

@@ -10,36 +10,41 @@ interface Transit {
   readonly bytes: number;
 }
 
-/** How a message waited before it could leave. */
+/** Describes a message's wait in a queue before it was sent. */
 export interface Queueing {
   readonly waitMs: number;
-  /** At a switch: the queued frames that go before it, not counting the one being sent. */
+  /**
+   * At a switch, how many queued frames were ahead of the message, excluding the one being sent.
+   */
   readonly framesAhead?: number;
-  /** At a switch: the queued frames that it overtakes. */
+  /** At a switch, how many queued frames the message overtook. */
   readonly framesBehind?: number;
 }
 
-/** The state of a medium during one run. The simulator asks in the order of time. */
+/** A medium's state during one run. The simulator always calls it in time order. */
 export interface Network {
   /** Returns when the message arrives, or `LOST`. */
   arrivalMs(transit: Transit, nowMs: number): number;
   /**
-   * Only for a shared medium, on which one transmission reaches all members: takes the channel, and returns when the
-   * transmission ends. `arrivalMs` then gets that time.
+   * Reserves a shared channel for one transmission that reaches every member, and returns when that
+   * transmission ends. That time is then passed to `arrivalMs`. Only shared media implement this.
    */
   transmit?(bytes: number, nowMs: number): number;
-  /** For how long the shared medium has been in use. */
+  /** The total time that a shared medium has been in use. */
   busyMs?(): number;
-  /** Whether the message that was sent last arrives a second time, at another moment. */
+  /** Returns whether the most recent message should be delivered a second time. */
   repeats?(): boolean;
-  /** How the last message that was sent had to wait, on a medium with queues. */
+  /** Returns how the most recent message was queued, if this medium has queues. */
   queueing?(): Queueing;
 }
 
 /** Makes a fresh network for one run. */
 export type Medium = (members: number, random: Random) => Network;
 
-/** How long a message travels, or `LOST`. Every `Law` is one; `places.ts` has others, which depend on where members are. */
+/**
+ * Returns how long a message takes, or `LOST`. Any `Law` works as a delay, and `places.ts` has
+ * delays that depend on where members are.
+ */
 export type Delay = (random: Random, transit: Transit, nowMs: number) => number;
 
 export interface Links {
@@ -48,7 +53,10 @@ export interface Links {
   readonly loss?: number;
   /** The probability that a message arrives twice. */
   readonly repetition?: number;
-  /** Whether messages of a link may overtake each other. By default they arrive in order, as over TCP. */
+  /**
+   * Whether messages on a link can overtake each other. By default, they arrive in order, as with
+   * TCP.
+   */
   readonly canReorder?: boolean;
 }
 

@@ -3,10 +3,10 @@ import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import type { Link } from '../machine.ts';
 import type { Delay } from './network.ts';
 
-/** In meters. */
+/** A position, in meters. */
 type Place = readonly [x: number, y: number];
 
-/** Where a member is at a time. */
+/** Returns a member's position at a given time. */
 export type Places = (member: number, nowMs: number) => Place;
 
 const LIGHT_METERS_PER_MS = 299_792.458;
@@ -15,7 +15,9 @@ function distance([x, y]: Place, [otherX, otherY]: Place): number {
   return Math.hypot(x - otherX, y - otherY);
 }
 
-/** The time of light from the sender to the place that the receiver has now. */
+/**
+ * Returns a delay that's the time light takes from the sender to the receiver's current position.
+ */
 export function lightTime(places: Places): Delay {
   return (_, { from, to }, nowMs) =>
     distance(places(from, nowMs), places(to, nowMs)) / LIGHT_METERS_PER_MS;
@@ -47,7 +49,7 @@ interface Leg {
   readonly endMs: number;
 }
 
-/** Every member walks to random places, one after the other (the random waypoint model). */
+/** Moves each member to one random destination after another (the random waypoint model). */
 export function randomWalks({ members, sideMeters, metersPerSecond, seed }: Walks): Places {
   const random = seededRandom(seed);
   const walks = Array.from({ length: members }, () => {

@@ -16,7 +16,10 @@ export function airTimeMs(
   return ((overheadBytes + bytes) * 8) / kilobitsPerSecond;
 }
 
-/** One transmission reaches all members. A member that wants to send waits until the channel is free. */
+/**
+ * A radio channel where one transmission reaches every member. Senders wait until the channel is
+ * free.
+ */
 export function sharedChannel(channel: Channel): Medium {
   const { loss = 0 } = channel;
   return (_, random) => {
@@ -36,7 +39,7 @@ export function sharedChannel(channel: Channel): Medium {
 
 export interface Antennas {
   readonly delayMs: number;
-  /** With how many others a member can be in contact at the same time. */
+  /** How many other members one member can be in contact with at a time. */
   readonly antennas: number;
 }
 
@@ -48,7 +51,7 @@ export interface Antennas {
 export function directedAntennas({ delayMs, antennas }: Antennas): Medium {
   return (members) => {
     const freeMs = Array.from({ length: members }, () => new Array<number>(antennas).fill(0));
-    /** Until when each pair of members is in contact. */
+    /** For each pair of members, when their current contact ends. */
     const contactMs = new Float64Array(members * members);
     const departureMs = (from: number, to: number, nowMs: number): number => {
       const pair = Math.min(from, to) * members + Math.max(from, to);

@@ -8,7 +8,7 @@ export type FaultKind = 'crash' | 'pause' | 'sleep' | 'partition';
 export interface FaultPlan {
   readonly kinds: readonly FaultKind[];
   readonly members: number;
-  /** Faults begin after 0 and have ended at this time. */
+  /** Every fault starts after time 0 and is over by this time. */
   readonly untilMs: number;
   readonly count: number;
 }

@@ -4,10 +4,16 @@ import type { Law } from './laws.ts';
 import type { Medium } from './network.ts';
 import type { Area } from './places.ts';
 
-/** Something that goes wrong, or is repaired, at a given time. Plain data, so that a run can be stored and changed. */
+/**
+ * A failure or a repair at a given time. Faults are plain data, so that a run can be saved and
+ * edited.
+ */
 export type Fault = { readonly atMs: number } & (
   | { readonly type: 'crash'; readonly member: number }
-  /** `memory: 'lost'` starts without the durable record, as if the disk had been replaced. */
+  /**
+   * With `memory: 'lost'`, the member restarts without its durable record, as if its disk were
+   * replaced.
+   */
   | { readonly type: 'restart'; readonly member: number; readonly memory: 'kept' | 'lost' }
   /**
    * Freezes the process, so its messages and timers have to wait. With `clock: 'stops'`, its clock
@@ -21,30 +27,36 @@ export type Fault = { readonly atMs: number } & (
     }
   /** Holds back all messages to and from the member for `forMs`, and then delivers them. */
   | { readonly type: 'delay'; readonly member: number; readonly forMs: number }
-  /** Members of different groups cannot send to each other. `groups: []` repairs the network. */
+  /** Members in different groups can't reach each other. `groups: []` heals the partition. */
   | { readonly type: 'partition'; readonly groups: readonly (readonly number[])[] }
 );
 
 /** When the members ask for the lock, and how long they use it. */
 export interface Workload {
-  /** From entering to releasing. `Infinity` keeps the lock, as a leader does. */
+  /** How long a member holds the lock. `Infinity` keeps it forever, as a leader does. */
   readonly holdMs: Law;
-  /** The time before a member asks, at the start and after each release. */
+  /** How long a member waits before its first request, and after each release. */
   readonly thinkMs: Law;
-  /** `in-turn`: after each release, the next one of `requesters` asks, from the beginning again after the last. */
+  /**
+   * With `each-member`, members request the lock independently. With `in-turn`, each release lets
+   * the next member in `requesters` go, wrapping around at the end.
+   */
   readonly requests: 'each-member' | 'in-turn';
-  /** The members that ask. By default all. */
+  /** The members that request the lock. Defaults to all of them. */
   readonly requesters?: readonly number[];
-  /** How often each member asks. By default without end. */
+  /** How many times each member requests the lock. There's no limit by default. */
   readonly requestsEach?: number;
 }
 
-/** The resource that the lock protects. Each holder writes to it when it enters and just before it releases. */
+/**
+ * The resource that the lock protects. Each holder writes to it after acquiring the lock, and again
+ * just before releasing it.
+ */
 interface Resource {
   readonly delayMs: Law;
-  /** Whether it refuses a token below the highest one that it has seen. */
+  /** Whether the resource rejects a fencing token that's lower than the highest one it has seen. */
   readonly checksTokens: boolean;
-  /** A holder also writes so often while it holds the lock. By default it does not. */
+  /** If set, a holder also writes at this interval while it holds the lock. */
   readonly writeEveryMs?: number;
 }
 
@@ -59,6 +71,6 @@ export interface Setup<M extends Message = Message> {
   readonly faults?: readonly Fault[];
   /** The duration of one durable write. The default is 0. */
   readonly writeMs?: number;
-  /** The clock of each member runs at a random rate between 1 - drift and 1 + drift. The default is 0. */
+  /** Each member's clock runs at a random rate between 1 - drift and 1 + drift. Defaults to 0. */
   readonly drift?: number;
 }

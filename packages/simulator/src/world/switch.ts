@@ -12,11 +12,17 @@ export interface Switch {
   readonly discipline: 'fifo' | 'strict-priority';
   /** How many frames can wait at a port. Any more are dropped. */
   readonly queueFrames: number;
-  /** Other traffic at each port: which part of the time it needs, and the size of its frames without headers. */
+  /**
+   * The other traffic at each port. `load` is the share of the time that it uses, and `bytes` is
+   * its frame size without headers.
+   */
   readonly background: { readonly load: number; readonly bytes: number };
 }
 
-/** Header and checksum, the least size of a frame, preamble and gap. */
+/**
+ * Returns how long a frame takes to send. Ethernet adds 18 bytes of header and checksum, pads the
+ * frame to 64 bytes, and needs another 20 for the preamble and gap.
+ */
 export function frameMs({ gigabitsPerSecond }: Switch, bytes: number): number {
   return ((Math.max(bytes + 18, 64) + 20) * 8) / (gigabitsPerSecond * 1e6);
 }
@@ -45,9 +51,9 @@ class Port {
   readonly #backgroundMs: number;
   /** When the next frame of other traffic arrives. */
   #nextMs = 0;
-  /** When the frame that is being sent ends. */
+  /** When the port will finish sending the current frame. */
   #freeMs = -WARM_UP_MS;
-  /** The durations of the frames that wait. */
+  /** How long each queued frame will take to send. */
   readonly #waiting: number[] = [];
 
   constructor(options: Switch, random: Random) {
@@ -57,7 +63,10 @@ class Port {
     this.#nextMs = this.#pauseMs() - WARM_UP_MS;
   }
 
-  /** A message that finds the queue full is lost, so it waits forever. */
+  /**
+   * Queues a message and returns its wait. If the queue is full, the message is dropped and the
+   * wait is `LOST`.
+   */
   enqueue(durationMs: number, nowMs: number): Queueing {
     const { discipline, queueFrames } = this.#options;
     this.#advance(nowMs);

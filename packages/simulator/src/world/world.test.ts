@@ -1,3 +1,7 @@
+/**
+ * Tests how simulated hosts handle durable writes, crashes, pauses, partitions, and clock drift.
+ */
+
 import { expect, test } from 'vitest';
 import { type Algorithm, send, setTimer, write } from '../machine.ts';
 import type { TraceEvent } from './events.ts';
@@ -6,7 +10,10 @@ import { links } from './network.ts';
 import type { Fault, Setup } from './setup.ts';
 import { World } from './world.ts';
 
-/** Member 0 counts its starts in its record, and then tells member 1. Both have a timer after 100 ms. */
+/**
+ * A toy algorithm. Member 0 durably counts how often it has started, and sends that count to member
+ * 1. Both set a timer for 100 ms.
+ */
 const counter: Algorithm<{ id: number; starts: number }, { type: string }, number> = {
   start: ({ id }, record = 0) => ({ id, starts: record + 1 }),
   step({ id, starts }, input, now) {
@@ -16,7 +23,9 @@ const counter: Algorithm<{ id: number; starts: number }, { type: string }, numbe
   },
 };
 
-/** Returns what happened, as `time type member`. */
+/**
+ * Runs the toy algorithm, and returns its receive and timer events in the form `time type member`.
+ */
 function run(faults: readonly Fault[], changes: Partial<Setup> = {}): string[] {
   const events: string[] = [];
   const record = (event: TraceEvent): void => {
@@ -46,11 +55,11 @@ function run(faults: readonly Fault[], changes: Partial<Setup> = {}): string[] {
   return events;
 }
 
-test('outputs after a durable write wait for it', () => {
+test("a message that follows a durable write isn't sent until the write finishes", () => {
   expect(run([])).toEqual(['15 receive 1 1', '100 timer 0', '100 timer 1']);
 });
 
-test('a crash loses the memory, the timers and an unfinished write, and keeps the record', () => {
+test('a crash loses timers and an unfinished write, but keeps the durable record', () => {
   const restart = (atMs: number, memory: 'kept' | 'lost' = 'kept'): readonly Fault[] => [
     { atMs, type: 'crash', member: 0 },
     { atMs: 50, type: 'restart', member: 0, memory },
@@ -61,7 +70,7 @@ test('a crash loses the memory, the timers and an unfinished write, and keeps th
   expect(run(restart(4))).toEqual(['65 receive 1 1', ...after]);
 });
 
-test('messages and timers wait for a paused process, and timers also for its clock', () => {
+test('a pause delays messages and timers, and stopping the clock delays timers further', () => {
   const pause = (clock: 'runs' | 'stops'): Fault => ({
     atMs: 12,
     type: 'pause',

@@ -24,7 +24,7 @@ export type WorldEvent =
       readonly sentAtMs: number;
     };
 
-/** What the members sent and stored so far. */
+/** Totals for everything that the members have sent and stored so far. */
 export interface Traffic {
   readonly messages: number;
   readonly transmissions: number;
@@ -54,10 +54,10 @@ export class World {
   readonly #workloadRandom: Random;
   readonly #resourceRandom: Random;
   readonly #requesters: readonly number[];
-  /** Future faults, in the order of time. */
+  /** The faults that haven't happened yet, in time order. */
   readonly #faults: Fault[];
   #turn = 0;
-  /** The group of each member during a partition. */
+  /** Which side of the partition each member is on, if there's a partition. */
   #sides: readonly number[] | undefined;
   /** The highest token that the resource has seen. */
   #mark: number | undefined;
@@ -65,7 +65,8 @@ export class World {
   constructor(setup: Setup, observer: Observer) {
     this.#setup = setup;
     this.#observer = observer;
-    // Each purpose has its own random numbers, so that another fault or delay does not change the rest of the run.
+    // Use a separate random stream for each purpose, so that adding a fault or a delay doesn't
+    // change the rest of the run.
     const random = seededRandom(setup.seed);
     this.#network = setup.medium(setup.members, random.fork());
     this.#workloadRandom = random.fork();
@@ -86,7 +87,7 @@ export class World {
     return Math.min(this.#queue.nextMs, this.#faults[0]?.atMs ?? Number.POSITIVE_INFINITY);
   }
 
-  /** For how long a shared channel has been in use. */
+  /** The total time that a shared channel has been in use. */
   get channelMs(): number {
     return this.#network.busyMs?.() ?? 0;
   }
@@ -96,7 +97,7 @@ export class World {
     const fault = this.#faults[0];
     if (fault && fault.atMs < this.#queue.nextMs) {
       this.#faults.shift();
-      this.#suffer(fault);
+      this.#applyFault(fault);
       return true;
     }
     const event = this.#queue.pop();
@@ -117,15 +118,16 @@ export class World {
   }
 
   /**
-   * Adds a fault while the world runs. A fault comes after all other events of the same time. So a run with the same
-   * fault in its setup is the same, if the fault was added after all events up to its time.
+   * Adds a fault to a run in progress. A fault always happens after any other events at the same
+   * time. If you inject it once those events have run, you get the same run as if it had been in
+   * the setup.
    */
   inject(fault: Fault): void {
     const later = this.#faults.findIndex(({ atMs }) => atMs > fault.atMs);
     this.#faults.splice(later < 0 ? this.#faults.length : later, 0, fault);
   }
 
-  #suffer(fault: Fault): void {
+  #applyFault(fault: Fault): void {
     this.nowMs = Math.max(this.nowMs, fault.atMs);
     this.events++;
     this.#emit({ atMs: this.nowMs, type: 'fault', fault });
@@ -242,7 +244,7 @@ export class World {
   }
 
   #takeTimer(host: Host, name: string, localMs: number): void {
-    // It was set to another time or cleared.
+    // Ignore this event if its timer has since been reset or cleared.
     if (host.timers.get(name) !== localMs) return;
     const dueMs = host.realTime(localMs);
     if (dueMs > this.nowMs) {
@@ -255,7 +257,10 @@ export class World {
     this.#handle(host, { type: 'timer', name }, localMs);
   }
 
-  /** `leastMs` corrects the rounding of a clock that reaches the time of a timer. */
+  /**
+   * Passes an input to a host's algorithm. For a timer, `leastMs` keeps rounding errors from making
+   * the clock show a time before the timer was due.
+   */
   #handle(host: Host, input: Input, leastMs = 0): void {
     const localMs = Math.max(host.localTime(this.nowMs), leastMs);
     this.#perform(host, this.#setup.algorithm.step(host.state, input, localMs), 0);
@@ -304,14 +309,14 @@ export class World {
     this.#queue.push(atMs, { type: 'timer', member: host.id, name, localMs });
   }
 
-  // The application of a member
+  // The application that runs on each member
 
   #requestFirst(): void {
     if (this.#setup.workload.requests === 'in-turn') this.#requestNext();
     else for (const id of this.#requesters) this.#requestLater(this.hosts[id]!);
   }
 
-  /** Lets the next member ask, if they ask in turn. */
+  /** Schedules the next member's request, for workloads where members take turns. */
   #requestNext(): void {
     const id = this.#requesters[this.#turn++ % this.#requesters.length]!;
     this.#requestLater(this.hosts[id]!);
@@ -351,14 +356,14 @@ export class World {
   }
 
   #work(host: Host): void {
-    this.#affect(host);
+    this.#writeToResource(host);
     const everyMs = this.#setup.resource?.writeEveryMs;
     if (everyMs === undefined) return;
     this.#queue.push(this.nowMs + everyMs, { type: 'work', member: host.id, entry: host.entry! });
   }
 
   #finish(host: Host): void {
-    this.#affect(host);
+    this.#writeToResource(host);
     this.#leave(host, 'released');
     this.#handle(host, { type: 'release' });
   }
@@ -374,8 +379,11 @@ export class World {
 
   // The resource
 
-  /** The holder writes to the resource. It does not look at its clock again, because any host may be paused there. */
-  #affect({ id, entry, token }: Host): void {
+  /**
+   * Sends a holder's write to the resource. The holder doesn't check its deadline first, because a
+   * real process could be paused right after that check.
+   */
+  #writeToResource({ id, entry, token }: Host): void {
     const { resource } = this.#setup;
     if (!resource) return;
     const atMs = this.nowMs + resource.delayMs(this.#resourceRandom);
