@@ -21,7 +21,7 @@ export interface Description extends Partial<Identity> {
   readonly sinceMs?: number | undefined;
   /**
    * When the request acquired the lock. Every rewrite of a description sets this, because only
-   * holders are rewritten. It stays unset if the request never had to wait.
+   * holders are rewritten. It can be unset if the request never had to wait.
    */
   readonly heldSinceMs?: number | undefined;
 }
