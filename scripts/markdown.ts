@@ -10,6 +10,8 @@ export interface Block {
   readonly file: string | undefined;
   /** The text between the previous block and this one. */
   readonly before: string;
+  /** The label of the tab that the block is in, such as `Drizzle`. */
+  readonly tab: string | undefined;
 }
 
 /** Skips hidden files and installed packages. */
@@ -37,7 +39,22 @@ export function findBlocks(text: string): Block[] {
     const before = text.slice(end, match.index);
     end = match.index + whole.length;
     const line = text.slice(0, match.index).split('\n').length + 1;
-    return { language, code, line, before, file: /^\/\/ (\S+\.[cm]?[jt]s)\b/.exec(code)?.[1] };
+    const file = /^\/\/ (\S+\.[cm]?[jt]s)\b/.exec(code)?.[1];
+    const tab = /<summary>(.+)<\/summary>\n\n$/.exec(before)?.[1];
+    return { language, code, line, before, file, tab };
+  });
+}
+
+/**
+ * Turns tabs into VitePress code groups. A Git host can't show tabs, so a page puts each tab's code
+ * block in a `<details>` element, and surrounds them with `<!-- tabs -->` and `<!-- /tabs -->`.
+ */
+export function toCodeGroups(text: string): string {
+  return text.replace(/^<!-- tabs -->$.*?^<!-- \/tabs -->$/gms, (tabs) => {
+    const blocks = findBlocks(tabs).map(
+      ({ language, tab, code }) => `\`\`\`${language} [${tab}]\n${code}\`\`\``,
+    );
+    return ['::: code-group', ...blocks, ':::'].join('\n\n');
   });
 }
 

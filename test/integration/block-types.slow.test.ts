@@ -18,6 +18,12 @@ const lock = await locks.acquire(id);
 ~~~
 ~~~ts
 await lock.release();
+~~~
+<details><summary>Prisma</summary>
+
+~~~ts
+import { holdfast } from './db.ts';
+await holdfast.withLock('a', (tx) => tx.query('select 1'));
 ~~~`.replaceAll('~', '`');
 
 let errors: string[];
@@ -33,8 +39,9 @@ test('every TypeScript block compiles against the packed package', () => {
   expect(found.length, found.join('\n')).toBe(0);
 });
 
-test('control: a wrong import, option, argument and name are reported with their lines', () => {
+test('control: a wrong import, option, argument, or name is reported with its line number', () => {
   expect(errors.filter(isPlanted)).toEqual([
+    expect.stringMatching(/:18: .*'query'/),
     expect.stringMatching(/:8: .*openMemory/),
     expect.stringMatching(/:4: .*tll/s),
     expect.stringMatching(/:9: .*number/),

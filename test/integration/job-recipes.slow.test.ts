@@ -12,6 +12,7 @@ import { createHoldfast } from '../../packages/holdfast/src/database/postgres/in
 import type { JobHandle, RunDueJobsResult } from '../../packages/holdfast/src/index.ts';
 import { runJobs } from '../../packages/holdfast/src/testing/index.ts';
 
+const SETUP = 'docs/guides/setup.md';
 const JOBS = 'docs/guides/jobs.md';
 const SCHEDULES = 'docs/guides/schedules.md';
 const PLATFORMS = 'docs/production/platforms.md';
@@ -20,7 +21,7 @@ const HOUR_MS = 3_600_000;
 type Tx = pg.PoolClient;
 type Change = readonly [from: string, to: string];
 
-/** What the blocks declare. A recipe only has its own names. */
+/** The variables that the guide's code blocks declare. Each recipe only defines some of them. */
 interface App extends Recipe {
   readonly reports: JobHandle<Tx, { reportId: number }>;
   readonly thumbnails: JobHandle<Tx, { files: string[] }>;
@@ -44,7 +45,7 @@ function open(source: string, stubs: object, change?: Change): Promise<App> {
 }
 
 function openFromJobsGuide(part: string, stubs: object, change?: Change): Promise<App> {
-  return open(findRecipe(JOBS, '// import.ts') + findRecipe(JOBS, part), stubs, change);
+  return open(findRecipe(SETUP, 'createHoldfast(pool)') + findRecipe(JOBS, part), stubs, change);
 }
 
 describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)', () => {
@@ -117,7 +118,7 @@ describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)'
       ]);
     });
 
-    test("control: if onFailure doesn't write, it stays in processing", async () => {
+    test("control: if onFailure doesn't write, the report is stuck in processing", async () => {
       const reports = await renderTwoReports(['error }) => {', 'error }) => { return;']);
       expect(reports).toMatchObject([{ status: 'processing' }, { status: 'ready' }]);
     });
@@ -216,7 +217,7 @@ describe.skipIf(!installed(...postgresCommands))('job recipes (need PostgreSQL)'
       expect(await startTwice()).toEqual(['a at 1', 'a at 25']);
     });
 
-    test("control: if timers don't check their time, it's doubled", async () => {
+    test("control: if timers don't check their due time, starting the schedule twice doubles it", async () => {
       const change = ['next_report_at = $2 for', '$2::text is not null for'] as const;
       expect(await startTwice(change)).toEqual(['a at 1', 'a at 1', 'a at 25', 'a at 25']);
     });

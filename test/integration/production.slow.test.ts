@@ -47,6 +47,8 @@ async function connected(url: string, options: LockClientOptions = {}): Promise<
 
 interface HolderOptions {
   readonly ttl?: string;
+  /** Code that declares `locks`. By default, it calls `connect`. */
+  readonly opening?: string;
   /** Code that runs before the program acquires the lock. */
   readonly before?: string;
   /** The command that runs the program. */
@@ -58,9 +60,11 @@ interface HolderOptions {
 /** Starts a process that holds the lock "a". */
 async function holder(url: string, options: HolderOptions = {}): Promise<ChildProcess> {
   const { ttl = '5m', before = '', command = [], stderr = 'inherit' } = options;
-  const program = `
+  const connecting = `
     const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
-    const locks = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
+    const locks = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });`;
+  const program = `
+    ${options.opening ?? connecting}
     ${before}
     await locks.acquire('a');
     console.log('holds');
@@ -88,7 +92,7 @@ async function startMember() {
 }
 
 describe.skipIf(!hasEtcd)('an outage that is shorter than the TTL', () => {
-  it('costs a holder nothing, and waiters keep their places', async () => {
+  it("doesn't affect a holder, and waiters keep their places", async () => {
     const { url, crashAndRestart } = await startMember();
     const [locks, second, third] = [
       await connected(url),
@@ -133,7 +137,7 @@ test.skipIf(!hasEtcd)('a client connects to etcd through a Unix socket', async (
 });
 
 test.skipIf(!hasEtcd)(
-  'a process that starts before its server connects when the server is there',
+  'a process that starts before its server connects once the server is up',
   async () => {
     const server = await startMember();
     const proxy = await startProxy(server.port);
@@ -151,7 +155,7 @@ test.skipIf(!hasEtcd)(
 );
 
 test.skipIf(!hasEtcd)(
-  'a program without a log is warned about a long wait, and then about a replaced cluster',
+  'a program without a logger is warned about a long wait, and then about a replaced cluster',
   async () => {
     const proxy = await startProxy((await startMember()).port);
     onTestFinished(() => proxy.close());
@@ -177,7 +181,7 @@ test.skipIf(!hasEtcd)(
 );
 
 test.each(['refusing', 'silent'] as const)(
-  'an outage of half the TTL costs no lock, whenever it begins (%s)',
+  'an outage of half the TTL never loses a lock, no matter when it starts (%s)',
   async (outage) => {
     const clock = new ManualClock();
     const advance = async (ms: number): Promise<void> => {
@@ -186,7 +190,10 @@ test.each(['refusing', 'silent'] as const)(
         await nextTurn();
       }
     };
-    /** A command is ended a fifth of the TTL before the deadline. */
+    /**
+     * Returns whether a holder survives an outage. A command is terminated a fifth of the TTL
+     * before its deadline.
+     */
     const survives = async (
       startMs: number,
       outageMs: number,
@@ -223,15 +230,22 @@ test.each(['refusing', 'silent'] as const)(
 
 describe.skipIf(!hasEtcd)('a process that gets a signal', () => {
   it.each(['SIGINT', 'SIGTERM'] as const)(
-    'frees what it held when it closes its client, as the page shows (%s)',
+    'releases its locks by closing its client, as documented (%s)',
     async (signal) => {
       const page = readFileSync('docs/production/shutdown.md', 'utf8');
-      // The holder never releases, so it uses the whole time of the drain.
+      // The holder never releases its lock, so the drain runs until it times out. We shorten that
+      // timeout.
       const handler = /(for \(const \[signal.*?)```/s.exec(page)![1]!.replace('20s', '100ms');
       const { url } = await startMember();
-      // npm forwards the signal that the terminal has sent already.
+      // Send the signal twice, because npm forwards a signal that the terminal has already sent.
       const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
-      const child = await holder(url, { before: handler + again });
+      const opening = `
+        const { DatabaseSync } = await import('node:sqlite');
+        const { createHoldfast } = await import(${JSON.stringify(bundled('packages/holdfast/src/database/sqlite/index.ts'))});
+        const open = () => new DatabaseSync(${JSON.stringify(join(directory, 'shop.db'))});
+        const holdfast = await createHoldfast(open, { locks: '${url}', ttl: '5m' });
+        const { locks } = holdfast;`;
+      const child = await holder(url, { opening, before: handler + again });
       const next = (await connected(url)).acquire('a', { waitTimeout: '20s' });
       child.kill(signal);
       await (await next).release();
@@ -239,7 +253,7 @@ describe.skipIf(!hasEtcd)('a process that gets a signal', () => {
     },
   );
 
-  it('without that leaves its lock to the TTL', async () => {
+  it('keeps its lock until the TTL expires if it has no signal handler', async () => {
     const { url } = await startMember();
     const child = await holder(url, { ttl: '10s' });
     const client = await connected(url);
@@ -257,7 +271,7 @@ async function ended(child: ChildProcess): Promise<number | null> {
 
 const mayUnshare = process.getuid?.() === 0 && installed('unshare');
 
-describe.skipIf(!mayUnshare)('containers that have a directory in common (needs root)', () => {
+describe.skipIf(!mayUnshare)('containers that share a directory (needs root)', () => {
   it('share its locks, and take over from each other', async () => {
     const url = `file:${join(directory, 'data')}`;
     const command = ['unshare', '--pid', '--net', '--fork', '--kill-child', '--mount-proc'];
@@ -270,7 +284,7 @@ describe.skipIf(!mayUnshare)('containers that have a directory in common (needs 
 });
 
 describe('a guard', () => {
-  it('decides while the backend is away', async () => {
+  it('checks tokens while the backend is down', async () => {
     const locks = await connected('memory:');
     const older = await locks.acquire('a');
     const texts = [String(older)];
@@ -286,7 +300,7 @@ describe('a guard', () => {
     });
   });
 
-  it('whose data was restored lets an older holder write again until a newer one has acted', async () => {
+  it('whose data was restored lets an older holder write again until a newer holder writes', async () => {
     const [data, backup] = [join(directory, 'data'), join(directory, 'backup')];
     const open = () => guardFiles(data, { lock: 'a' });
     const [before, older, newer] = [1, 2, 3].map((token) => ({ lock: 'a', token }));
@@ -315,7 +329,7 @@ describe('a guard', () => {
 
 const BLOCK = 'x'.repeat(50_000);
 
-test('sizes and counts have the limits that the page names', async () => {
+test('sizes and counts are limited as documented', async () => {
   const locks = await connect(directory);
   onTestFinished(() => locks.close());
   const long = await locks.acquire('x'.repeat(512));
@@ -336,7 +350,7 @@ test('sizes and counts have the limits that the page names', async () => {
   }
 });
 
-test('the memory of a store is half of what the machine or the container has, and at most 2 GiB', () => {
+test("a store's memory limit is half of the machine's or container's memory, up to 2 GiB", () => {
   const constrained = vi.spyOn(process, 'constrainedMemory').mockReturnValue(2 ** 28);
   onTestFinished(() => constrained.mockRestore());
   expect(defaultQuotaBytes()).toBe(2 ** 27);
@@ -348,7 +362,7 @@ test('the memory of a store is half of what the machine or the container has, an
 });
 
 test.skipIf(!installed(...postgresCommands))(
-  'a client has at most 2 connections to PostgreSQL, whatever it does',
+  'a client never opens more than 2 connections to PostgreSQL',
   async () => {
     const server = await startPostgres();
     onTestFinished(() => server.stop());
@@ -381,7 +395,7 @@ test("a full store doesn't grant new locks or revoke existing ones", async () =>
   };
   await expect(fill()).rejects.toMatchObject({ code: 'no-space' });
   await expect(locks.acquire('b')).rejects.toMatchObject({ code: 'no-space' });
-  // Three times the TTL, with time for a renewal after each step.
+  // Advance the clock by three TTLs, and allow time for a renewal after each step.
   for (let ms = 0; ms < 3_000; ms += 50) {
     clock.advance(50);
     await locks.inspect('a');

@@ -3,25 +3,30 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { transformSync } from 'esbuild';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
+import { findRecipe } from '#support/recipes.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
+import { findBlocks } from '../../scripts/markdown.ts';
 import { installPacked } from '../../scripts/packed.mjs';
 
 const CLEAN_EXIT = [0, null];
+const SAMPLES = readSamples('README.md');
+/** The README leaves graceful shutdown to the guides. */
+const SERVICE = findRecipe('docs/guides/setup.md', 'SIGTERM') + SAMPLES.join('');
 
-function readProgram(page: string): string {
-  const [, language, code] = /```(js|ts)\n(.*?)```/s.exec(readFileSync(page, 'utf8'))!;
-  return language === 'js' ? code! : transformSync(code!, { loader: 'ts' }).code;
+function readSamples(page: string): string[] {
+  return findBlocks(readFileSync(page, 'utf8'))
+    .filter(({ language }) => language === 'js')
+    .map(({ code }) => code);
 }
 
-async function setUp(page: string) {
+async function setUp(program: string) {
   const cwd = temporaryDirectory();
   await installPacked(cwd, ['pg', 'ioredis']);
-  writeFileSync(join(cwd, 'app.mjs'), readProgram(page));
+  writeFileSync(join(cwd, 'app.mjs'), program);
   const postgres = await startPostgres();
   onTestFinished(() => postgres.stop());
   const redis = await startRedis();
@@ -44,6 +49,7 @@ function startProgram(cwd: string, env: NodeJS.ProcessEnv) {
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (output += data));
   return {
     child,
+    exit,
     printed: (text: string) => expect.poll(() => output, { timeout: 30_000 }).toContain(text),
     stop(signal: NodeJS.Signals) {
       child.kill(signal);
@@ -52,43 +58,66 @@ function startProgram(cwd: string, env: NodeJS.ProcessEnv) {
   };
 }
 
-test("the site's front page has the same program as the README", () => {
-  expect(readProgram('docs/index.md')).toBe(readProgram('README.md'));
+test("the site's front page and the package have the same samples as the README", () => {
+  expect(readSamples('docs/index.md')).toEqual(SAMPLES);
+  expect(readSamples('packages/holdfast/README.md')).toEqual([SAMPLES[0]]);
 });
 
 describe.skipIf(!installed(...postgresCommands, 'redis-server'))('the quick start', () => {
-  test.each(['README.md', 'docs/guides/redis-and-postgres.md'])(
-    'in %s replaces a frozen leader, and both processes exit cleanly on SIGTERM',
-    async (page) => {
-      const { start, query } = await setUp(page);
+  test('takes a lock in its first sample, and exits by itself', async () => {
+    const { start } = await setUp(SAMPLES[0]!);
+    const program = start();
+    await program.printed('Only one process');
+    expect(await program.exit).toEqual(CLEAN_EXIT);
+  });
+
+  test.each([
+    {
+      locks: 'PostgreSQL',
+      program: SERVICE,
+      polls: "(select id, value::bigint as token from events where kind = 'poll')",
+    },
+    {
+      locks: 'Redis',
+      program: findRecipe('docs/guides/redis-and-postgres.md', '// poller.ts'),
+      polls: 'polls',
+    },
+  ])(
+    'replaces a frozen leader with locks in $locks, and both processes exit cleanly on SIGTERM',
+    async ({ program, polls }) => {
+      const { start, query } = await setUp(program);
       const first = start();
       await first.printed('Leading');
       first.child.kill('SIGSTOP');
       const second = start();
       await second.printed('Leading');
       first.child.kill('SIGCONT');
-      const countPolls = async () => Number(await query('select count(*) from polls'));
+      const countPolls = async () => Number(await query(`select count(*) from ${polls} a`));
       await expect.poll(countPolls).toBeGreaterThan((await countPolls()) + 1);
 
       expect(await first.stop('SIGTERM')).toEqual(CLEAN_EXIT);
       expect(await second.stop('SIGTERM')).toEqual(CLEAN_EXIT);
-      const stale = 'select count(*) from polls a, polls b where a.id < b.id and a.token > b.token';
+      const stale = `select count(*) from ${polls} a, ${polls} b where a.id < b.id and a.token > b.token`;
       expect(await query(stale)).toBe('0');
-      expect(await query('select count(distinct token) from polls')).toBe('2');
+      expect(await query(`select count(distinct token) from ${polls} a`)).toBe('2');
     },
   );
 
-  test('can start twice at once, commits each report once, and runs again after a crash', async () => {
-    const { start, query } = await setUp('README.md');
+  test('can start twice at once, commits the job and each report once, and runs again after a crash', async () => {
+    const { start, query } = await setUp(SAMPLES.join(''));
+    const reports = "events where kind = 'report'";
+    const readWelcomes = "select value from events where kind = 'welcome'";
     const pair = [start(), start()];
-    const hasReports = () => query('select count(distinct due) > 1 from reports');
+    const hasReports = () => query(`select count(distinct value) > 1 from ${reports}`);
     await expect.poll(hasReports, { timeout: 30_000, interval: 500 }).toBe('t');
     for (const program of pair) expect(await program.stop('SIGKILL')).toEqual([null, 'SIGKILL']);
 
     const again = start();
     await again.printed('Leading');
     await again.printed('Report');
-    expect(await again.stop('SIGINT')).toEqual(CLEAN_EXIT);
-    expect(await query('select count(*) - count(distinct due) from reports')).toBe('0');
+    await expect.poll(() => query(readWelcomes), { timeout: 30_000 }).not.toBe('');
+    await again.stop('SIGINT');
+    expect(await query(`select count(*) - count(distinct value) from ${reports}`)).toBe('0');
+    expect(await query(readWelcomes)).toBe('Ada');
   });
 });

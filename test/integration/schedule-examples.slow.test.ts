@@ -1,5 +1,5 @@
 /**
- * Runs the examples in docs/guides/schedules.md and README.md that `schedules.slow.test.ts` and
+ * Runs the examples in docs/guides/schedules.md that `schedules.slow.test.ts` and
  * `nestjs.test.ts` don't cover.
  */
 
@@ -17,6 +17,7 @@ import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { connect } from '../../packages/holdfast/src/index.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 
+const NO_DATABASE = 'docs/guides/without-a-database.md';
 const run = promisify(execFile);
 let home: string;
 let env: NodeJS.ProcessEnv;
@@ -26,7 +27,7 @@ beforeEach(() => {
   const record = `echo "\${0##*/}" $* >> '${home}/ran'`;
   const scripts = {
     holdfast: `exec '${process.execPath}' '${MAIN}' "$@"`,
-    npx: 'exec "$@"',
+    npx: 'shift; exec "$@"',
     'backup.sh': record,
     'bill.sh': record,
     'job.sh': record,
@@ -39,7 +40,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(home, { recursive: true, force: true }));
 
-/** The block of code that contains `part`. */
+/** Returns the code block that contains `part`. */
 function example(part: string, page = 'docs/guides/schedules.md'): string {
   const blocks = [...readFileSync(page, 'utf8').matchAll(/^```\w+\n(.*?)^```/gms)];
   return blocks.map(([, code = '']) => code).find((code) => code.includes(part))!;
@@ -48,7 +49,7 @@ function example(part: string, page = 'docs/guides/schedules.md'): string {
 const whatRan = (): string => readFileSync(join(home, 'ran'), 'utf8');
 const shell = (script: string) => run('sh', ['-ec', script], { cwd: home, env });
 
-/** Runs a line that defines an overdue schedule, until that has run. */
+/** Runs a command line that defines an overdue schedule, and waits until the schedule has run. */
 async function runOverdue(
   line: string,
   ...schedule: [name: string, cron: string, timeZone?: string]
@@ -58,7 +59,8 @@ async function runOverdue(
   const program = spawn('sh', ['-c', `exec ${line}`], { cwd: home, env });
   const ended = once(program, 'exit');
   try {
-    const listed = async (): Promise<string> => (await shell(example('holdfast cron ls'))).stdout;
+    const listed = async (): Promise<string> =>
+      (await shell(example('holdfast cron ls', NO_DATABASE))).stdout;
     await expect.poll(listed, { timeout: 60_000 }).toContain('completed');
   } finally {
     program.kill();
@@ -76,29 +78,34 @@ async function runProgram(code: string): Promise<string> {
   return (await run(process.execPath, [...SOURCE_FLAGS, file])).stdout;
 }
 
-test('a schedule on the command line', async () => {
+test('the example that defines a schedule on the command line runs its command', async () => {
   const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
   await runOverdue(line, 'backup', '0 3 * * *');
   expect(whatRan()).toContain('backup.sh\n');
 });
 
-test('a file of schedules', async () => {
+test('the example that defines schedules in a file runs their commands', async () => {
   writeFileSync(join(home, 'schedules.json'), example('"backup":'));
   await runOverdue(example('--file'), 'billing', '0 2 1 * *', 'Europe/Berlin');
   expect(whatRan()).toContain('bill.sh --all\n');
 });
 
-test.skipIf(!installed(...postgresCommands))('a transaction that bills once a month', async () => {
-  const server = await startPostgres();
-  onTestFinished(() => server.stop());
-  const before = `
+test.skipIf(!installed(...postgresCommands))(
+  "the monthly billing example bills each customer once, even if it's triggered twice",
+  async () => {
+    const server = await startPostgres();
+    onTestFinished(() => server.stop());
+    const before = `
+    import { createHoldfast } from 'holdfast/postgres';
     import pg from 'pg';
     const pool = new pg.Pool({ connectionString: '${server.url}' });
-    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");`;
-  const after = `
+    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");
+    const holdfast = await createHoldfast(pool);`;
+    const after = `
     for (const _ of [1, 2]) await bills.triggerAndWait({ extra: true });
     console.log((await pool.query('select customer from bills')).rows.map((row) => row.customer).join());
     process.exit();`;
-  const code = example('holdfast.schedule(').replace('holdfast.schedule', 'const bills = $&');
-  expect(await runProgram(before + code + after)).toBe('ann\n');
-});
+    const code = example("schedule('bills'").replace('holdfast.schedule', 'const bills = $&');
+    expect(await runProgram(before + code + after)).toBe('ann\n');
+  },
+);

@@ -2,21 +2,26 @@
  * Type-checks the TypeScript blocks in the docs against the package tarball, in strict mode.
  *
  * - A block that starts with `// name.ts` is a file that other blocks on the page can import. If it
- *   imports Holdfast, it also starts a new program.
+ *   imports Holdfast or `db.ts`, it also starts a new program, unless it's `db.ts` itself.
  * - Any other block continues the page's latest program. Its imports are hoisted, and its body gets
  *   its own scope.
  * - To declare names that the reader would supply, put a comment like
  *   `<!-- declare const pool: import('pg').Pool; -->` before a block. The names last until the next
  *   program.
+ * - Each tab is checked separately, and blocks outside the tabs continue the first tab. A page that
+ *   doesn't define `db.ts` gets the one from the setup guide's tab with the same label.
  */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, posix } from 'node:path';
 import { type Block, findBlocks } from '../../scripts/markdown.ts';
 import { installPacked } from '../../scripts/packed.mjs';
 import { tool } from '../../scripts/tool.mjs';
+import { generatePrisma } from './orms/prisma.ts';
 
 const IMPORT = /^import (type )?([^;'"]+?) from (['"].+?['"]);?/gm;
+const SETUP = 'docs/guides/setup.md';
+const FIRST_TAB = 'pg';
 
 const compilerOptions = {
   strict: true,
@@ -53,6 +58,7 @@ export async function checkBlockTypes(pages: Readonly<Record<string, string>>): 
       '@holdfast/byzantine',
       '@holdfast/etcd',
     ]);
+    cpSync(generatePrisma(), join(project, SETUP, 'Prisma/generated/prisma'), { recursive: true });
     write('package.json', '{ "type": "module" }');
     write('tsconfig.json', JSON.stringify({ compilerOptions, files: [...files.keys()] }));
     for (const [path, lines] of files) write(path, lines.map(({ text }) => text).join('\n'));
@@ -70,9 +76,20 @@ export async function checkBlockTypes(pages: Readonly<Record<string, string>>): 
 }
 
 function toFiles(page: string, text: string): [string, Line[]][] {
+  const blocks = findBlocks(text).filter(({ language }) => /^(ts|typescript)$/.test(language));
+  return [...Map.groupBy(blocks, ({ tab }) => tab ?? FIRST_TAB)].flatMap(([tab, inTab]) => {
+    const folder = posix.join(page, tab);
+    const setup = `export * from '${posix.relative(folder, posix.join(SETUP, tab, 'db.ts'))}';`;
+    const files = new Map([['db.ts', [{ text: setup, origin: page }]]]);
+    for (const [file, parts] of groupByFile(inTab)) files.set(file, joinBlocks(page, parts));
+    return [...files].map(([file, lines]): [string, Line[]] => [posix.join(folder, file), lines]);
+  });
+}
+
+function groupByFile(all: readonly Block[]): Map<string, Block[]> {
   let program: Block[] = [];
   const files = new Map([['_start.ts', program]]);
-  for (const block of findBlocks(text).filter((b) => /^(ts|typescript)$/.test(b.language))) {
+  for (const block of all) {
     const { file, line, code } = block;
     if (file === undefined) {
       program.push(block);
@@ -80,9 +97,9 @@ function toFiles(page: string, text: string): [string, Line[]][] {
     }
     const blocks = [block];
     files.set(files.has(file) ? file.replace(/\.\w+$/, `.${line}$&`) : file, blocks);
-    if (/from 'holdfast\b/.test(code)) program = blocks;
+    if (file !== 'db.ts' && /from '(holdfast\b|\.\/db\.ts)/.test(code)) program = blocks;
   }
-  return [...files].map(([file, blocks]) => [posix.join(page, file), joinBlocks(page, blocks)]);
+  return files;
 }
 
 function joinBlocks(page: string, blocks: readonly Block[]): Line[] {
@@ -91,7 +108,10 @@ function joinBlocks(page: string, blocks: readonly Block[]): Line[] {
     for (const text of [...splitImports(code), ...splitDeclarations(before)]) {
       if (!hoisted.has(text)) hoisted.set(text, { text, origin: `${page}:${line}` });
     }
-    const body = code.replace(IMPORT, (statement) => statement.replace(/.+/g, ''));
+    // Without `void`, the blocks after an exit would be unreachable, which turns off narrowing.
+    const body = code
+      .replace(IMPORT, (statement) => statement.replace(/.+/g, ''))
+      .replace(/^process\.exit\(/m, 'void $&');
     const scoped = `{${body.replace(/^export default /gm, 'void ').replace(/^export /gm, '')}}`;
     return (file ? body : scoped)
       .split('\n')

@@ -12,20 +12,22 @@ import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { within } from '#support/waiting.ts';
-import { connect } from '../src/client/client.ts';
 import { createHoldfast } from '../src/database/postgres/index.ts';
 
 const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
 const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
-/** The tests bring their own slow work, and their own jobs. */
+/** The guide's program without its slow task and its jobs, because the tests supply their own. */
 const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
 
 const ONCE = /function once.*?\n}\n/s;
-/** BullMQ reports the results of workers that have lost their job. */
+/** Silences the errors that BullMQ logs when a worker finishes a job that it has lost. */
 const QUIET = { error: () => {} };
-const PACKAGES = { connect, createHoldfast, pg, Queue, Worker, PgBoss };
+const PACKAGES = { createHoldfast, pg, Queue, Worker, PgBoss };
 
-/** The page → with settings by which a job starts again after a second, although its worker is alive. */
+/**
+ * Edits to the guide's code that make a job restart after a second, even though its worker is still
+ * alive.
+ */
 const CHANGES = {
   '), { connection })':
     '), { connection, concurrency: 2, lockDuration: 1_000, stalledInterval: 200, skipLockRenewal: true })',
@@ -37,7 +39,7 @@ const CHANGES = {
 
 interface Program {
   readonly bill: (order: string) => Promise<void>;
-  /** Ends what the code has opened. */
+  /** Closes everything that the code opened. */
   readonly end: () => Promise<void>;
 }
 
@@ -48,7 +50,7 @@ async function run(code: string, scope: Readonly<Record<string, unknown>>): Prom
   async function end() {
     if (typeof worker !== 'undefined') await Promise.all([worker.close(true), queue.close()]);
     if (typeof boss !== 'undefined') await boss.stop({ graceful: false });
-    await locks.close();
+    await holdfast.close();
     await pool.end();
   }`;
   const program = new AsyncFunction(...Object.keys(scope), `${body}\n${end}`);
@@ -75,13 +77,13 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
       insert into stock values (9)`);
   });
 
-  /** The numbers of bills, and of pieces that were taken from the stock. */
+  /** Returns the number of bills, and the number of pieces that were taken from the stock. */
   async function countEffects(): Promise<number[]> {
     const count = 'select (select count(*) from bills), 9 - pieces from stock';
     return (await postgres.psql(count)).stdout.split('|').map(Number);
   }
 
-  /** Runs a job of a queue twice at the same time. */
+  /** Runs one queue job twice concurrently. */
   async function runQueue(code: string): Promise<void> {
     const [second, both] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     let [started, ended] = [0, 0];
@@ -146,15 +148,15 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     expect(await countEffects()).toEqual([1, 1]);
   });
 
-  test('control: without `withIdempotencyKey` they take effect twice', async () => {
+  test('control: without `withIdempotencyKey`, the steps take effect twice', async () => {
     const unguarded = 'const once = (step, work) => work(pool);\n';
     const common = COMMON.replace(ONCE, unguarded);
     await runQueue(common + BULLMQ!);
     expect(await countEffects()).toEqual([2, 2]);
   });
 
-  test('a worker that was paused within a step has no second effect', async () => {
-    const paused = COMMON.replace('{ locks }', "{ locks, idleTimeout: '1s' }").replace(
+  test("a worker that was paused in the middle of a step doesn't apply it a second time", async () => {
+    const paused = COMMON.replace('(pool)', "(pool, { idleTimeout: '1s' })").replace(
       '(step, callback,',
       '(step, (tx) => pause(step).then(() => callback(tx)),',
     );
@@ -164,7 +166,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   test('control: with only a lock, the stale write takes effect', async () => {
     const locked = `const once = (step, work) =>
-      locks.withLock(step, async () => {
+      holdfast.locks.withLock(step, async () => {
         await pause(step);
         await work(pool);
       });\n`;

@@ -1,5 +1,5 @@
 /**
- * Simulates schedules under faults, and runs the example in docs/guides/schedules.md. For a longer
+ * Simulates schedules under faults, and runs the example in docs/guides/without-a-database.md. For a longer
  * simulation, use `npm run prove -- cron`.
  */
 
@@ -18,7 +18,7 @@ import { simulate } from '../../../test/experiments/never-twice/cron/simulation.
 import { command } from '../src/cli/schedules/cron.ts';
 import { connect } from '../src/client/client.ts';
 
-// A busy machine may give this process little time.
+// On a busy machine, this process may get very little CPU time.
 vi.setConfig({ testTimeout: 300_000 });
 
 test('under faults, runs resume and none commits twice', async () => {
@@ -30,7 +30,8 @@ test('under faults, runs resume and none commits twice', async () => {
 });
 
 test('control: without a guard, a run commits twice', async () => {
-  // Not every run has a fault between an effect and the record of its run.
+  // Try several seeds, because not every simulation has a fault between a run's commit and its
+  // record.
   let violations: readonly string[] = [];
   for (let seed = 1; seed <= 20 && violations.length === 0; seed++) {
     ({ violations } = await simulate({ seed, runs: 25, isUnguarded: true }));
@@ -58,15 +59,16 @@ async function seed(...schedule: [name: string, cron?: string, timeZone?: string
   await makeOverdue(locks, ...schedule);
 }
 
-/** Repeats the command until its output matches. It fails while there is nothing to show. */
+/** Retries the command until its output matches, because it fails while there's nothing to show. */
 async function cronUntil(pattern: RegExp, ...args: string[]): Promise<void> {
   while (!pattern.test(await cron(...args).catch(() => ''))) await pause(100);
 }
 
-test('the example of docs/guides/schedules.md catches up on a run, and `holdfast cron` shows and removes it', async () => {
+test('the example of docs/guides/without-a-database.md catches up on a run, and `holdfast cron` shows and removes it', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const [, example = ''] =
-    /```ts\n(.*?)```/s.exec(readFileSync('docs/guides/schedules.md', 'utf8')) ?? [];
+    /\/\/ billing\.ts\n(.*?)```/s.exec(readFileSync('docs/guides/without-a-database.md', 'utf8')) ??
+    [];
   const text = example.replace("'./locks'", JSON.stringify(join(directory, 'locks')));
   await seed('billing', '0 2 1 * *', 'Europe/Berlin');
   const flags = [...SOURCE_FLAGS, '--input-type=module', '--eval', text];
@@ -90,7 +92,10 @@ test('the example of docs/guides/schedules.md catches up on a run, and `holdfast
   await expect(cron('ls', 'billing')).rejects.toThrow(/Too many arguments/);
 });
 
-/** Starts `holdfast cron` with schedules. It works in the directory, and runs until it is stopped. */
+/**
+ * Starts `holdfast cron` with the given schedules in the test's directory. It runs until it's
+ * stopped.
+ */
 async function startCron(...args: string[]): Promise<ChildProcess> {
   const program = spawn(process.execPath, [MAIN, 'cron', '--url', './locks', ...args], {
     cwd: directory,
@@ -103,13 +108,13 @@ async function startCron(...args: string[]): Promise<ChildProcess> {
   return program;
 }
 
-/** The lines that the commands have written. */
+/** Returns the lines that the commands have written to a file. */
 const linesOf = (name: string): string[] => {
   const path = join(directory, name);
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : [];
 };
 
-test('`holdfast cron` leaves a run that it had to stop to another process', async () => {
+test('`holdfast cron` lets another process take over a run that it had to stop', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const script = 'echo "$HOLDFAST_RUN_ID" >> runs; [ $(wc -l < runs) -ge 2 ] || sleep 600';
   const job = { cron: YEARLY, command: ['sh', '-c', script] };
@@ -128,7 +133,7 @@ test('`holdfast cron` leaves a run that it had to stop to another process', asyn
 test('`holdfast cron` does not repeat a command that succeeds during the shutdown', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const script = 'trap "exit 0" TERM; echo started >> runs; sleep 600 & wait';
-  // The name is the whole line, without its last slash.
+  // The schedule's default name is the whole command line, minus the trailing slash.
   await seed(`${YEARLY} sh -c ${script} a`);
   const program = await startCron(YEARLY, '--', 'sh', '-c', script, 'a/');
   while (linesOf('runs').length < 1) await pause(100);
@@ -163,7 +168,7 @@ test.each([
   ['{"a": {"cron": "0 3 * * *", "command": ["true"], "retries": 3}}', 'Unknown option "retries"'],
   ['{}', 'maps names to schedules'],
   ['{"a": {"schedule": "0 3 * * *", "command": ["true"]}}', '"a" needs "cron"'],
-])('`holdfast cron` refuses a file with %s', async (text, message) => {
+])('`holdfast cron` rejects a file with %s', async (text, message) => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const file = join(directory, 'schedules.json');
   writeFileSync(file, text);

@@ -1,5 +1,5 @@
 /**
- * Runs the examples in docs/guides/testing.md, which test application code against a faulty
+ * Runs the examples in docs/guides/testing-faults.md, which test application code against a faulty
  * backend.
  */
 import { expect, it } from 'vitest';
@@ -45,7 +45,7 @@ it('control: the test detects a charge that counts twice', async () => {
   expect(await totalAfterRetry(charging({ remembers: false }))).toBe('2');
 });
 
-it('work learns that its session has expired', async () => {
+it('a callback finds out when its session has expired', async () => {
   await using backend = faultyBackend(openMemoryBackend());
   await using locks = await connect(backend, { log: () => {} });
   const grant = await locks.acquire('report');
@@ -53,7 +53,7 @@ it('work learns that its session has expired', async () => {
   await expect.poll(() => grant.signal.aborted).toBe(true);
 });
 
-it('a paused holder believes in a lock that another client has', async () => {
+it('a paused holder still believes that it holds a lock that another client now has', async () => {
   const clock = new ManualClock();
   await using backend = openMemoryBackend({ clock });
   const holder = new PausableClock(clock);

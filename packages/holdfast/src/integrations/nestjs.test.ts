@@ -1,4 +1,4 @@
-/** Runs the example from docs/guides/frameworks.md in two NestJS applications. */
+/** Runs the example from docs/guides/without-a-database.md in two NestJS applications. */
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -16,12 +16,12 @@ import * as nestjs from './nestjs.ts';
 
 const [, EXAMPLE = ''] =
   /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(
-    readFileSync('docs/guides/frameworks.md', 'utf8'),
+    readFileSync('docs/guides/without-a-database.md', 'utf8'),
   ) ?? [];
 
 let backend: Awaited<ReturnType<typeof openMemoryBackend>>;
 let apps: common.INestApplicationContext[];
-/** What `sendReport` was called with. */
+/** Records the arguments of each call to `sendReport`. */
 let sent: unknown[];
 
 beforeEach(async () => {
@@ -34,7 +34,7 @@ afterEach(async () => {
   await backend.close();
 });
 
-/** Starts an instance of the application. Its schedule has a run in each second. */
+/** Starts an instance of the application, whose schedule runs every second. */
 async function start(example: string): Promise<common.INestApplicationContext> {
   const { code } = transformSync(example.replace('0 3 * * *', '* * * * * *'), {
     loader: 'ts',
@@ -62,7 +62,7 @@ async function start(example: string): Promise<common.INestApplicationContext> {
   return app;
 }
 
-test('a method runs once per run for all instances, and ends with its application', async () => {
+test('a scheduled method runs once per run across all instances, and stops with its application', async () => {
   const [first] = [await start(EXAMPLE), await start(EXAMPLE)];
   await eventually(() => sent.length >= 2, 'two runs', 20_000);
   expect(new Set(sent).size).toBe(sent.length);
@@ -74,7 +74,7 @@ test('a method runs once per run for all instances, and ends with its applicatio
   await eventually(() => sent.length > before, 'a run of the other instance', 20_000);
 });
 
-test('a shutdown by a signal waits for all work of the client, but not beyond `drain`', async () => {
+test("a shutdown signal waits for the client's running callbacks, but no longer than `drain`", async () => {
   const app = await start(EXAMPLE.replace('useFactory', "drain: '3s', useFactory"));
   const client = app.get(LockClient);
   const [begun, finished] = [new Set<string>(), new Set<string>()];
@@ -95,7 +95,7 @@ test('a shutdown by a signal waits for all work of the client, but not beyond `d
   expect(forgotten.held).toBe(false);
 });
 
-test('a provider can await its leader in its last hook', async () => {
+test('a provider can await its `lead` call in `onApplicationShutdown`', async () => {
   const leads = EXAMPLE.replace(
     'class Reports {',
     'class Reports {\nasync onApplicationShutdown() { await this.leading; }',
@@ -123,14 +123,14 @@ test('control: with the decorator of @nestjs/schedule, every instance executes e
   await eventually(() => new Set(sent).size < sent.length, 'a run that ran twice', 20_000);
 });
 
-test('a schedule without a name is refused, and a disabled one does not run', async () => {
+test('a schedule without a name is rejected, and a disabled one does not run', async () => {
   expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/needs a name/);
   const app = await start(EXAMPLE.replace("name: 'report'", "name: 'report', disabled: true"));
   await runOnce(app.get(LockClient), 'other');
   expect(await listLockSchedules(app.get(LockClient))).toMatchObject([{ name: 'other' }]);
 });
 
-test('a class can replace the schedule that it inherits', async () => {
+test('a subclass can override an inherited schedule', async () => {
   const changed = EXAMPLE.replace(
     '@Module',
     "@Injectable() class Own extends Reports {\n@Cron('0 4 * * *', { name: 'own' }) async send() {}\n}\n@Module",
@@ -146,7 +146,7 @@ test('rejects a request-scoped provider', async () => {
   await expect(start(changed)).rejects.toThrow(/Reports .* request-scoped/);
 });
 
-test('a module without a factory is refused, and so is a scheduled transaction without a guard', async () => {
+test('a module without a factory is rejected, and so is a scheduled transaction without a guard', async () => {
   expect(() => nestjs.HoldfastModule.forRootAsync({})).toThrow(/expected \{ useFactory/);
   await expect(start(EXAMPLE.replaceAll('Cron', 'DatabaseCron'))).rejects.toThrow(
     /needs a database/,

@@ -13,6 +13,7 @@ import type { Counter, Program } from './deployment.ts';
 /** The last commit of 1.0.0-rc.4. */
 const RC4 = 'd82cb241dc45628d44c16ffa6ca81bd5ddacc179';
 const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client'];
+const NO_DATABASE = 'guides/without-a-database';
 
 /** The two functions that the jobs guide leaves to the reader. */
 const JOB_PREAMBLE = `
@@ -35,34 +36,68 @@ export function installControl(project: string): void {
 }
 
 export function readControl(): Program {
-  const program = readQuickStart(String(readHistory('show', `${RC4}:README.md`)));
-  return { ...program, name: 'README on rc.4', args: [...SOURCE_FLAGS, 'app.mjs'] };
+  return {
+    name: 'README on rc.4',
+    faulted: 'postgres',
+    files: { 'app.mjs': findBlock(String(readHistory('show', `${RC4}:README.md`)), '// app.mjs') },
+    args: [...SOURCE_FLAGS, 'app.mjs'],
+    ordinaryOutput: /^(Leading with|Report for) /,
+    counters: { polls: countRows('polls'), reports: countRows('reports') },
+  };
 }
 
 export function readPrograms(): Program[] {
   return [
-    readQuickStart(readFileSync('README.md', 'utf8')),
+    readReadme(),
     readTutorialWorker(),
-    readLeader(),
+    { ...readGuide('guides/leader', 'poller.ts'), ordinaryOutput: /^\d+ leads$/ },
+    { ...readGuide('guides/schedules', 'report.ts'), ordinaryOutput: /^Report for / },
+    readFileLeader(),
     readRedisLeader('postgres'),
     readRedisLeader('redis'),
-    readSchedule(undefined),
-    readSchedule('postgres'),
-    readSchedule('redis'),
+    readLockSchedule(undefined),
+    readLockSchedule('postgres'),
+    readLockSchedule('redis'),
     readJob(),
     readService(),
   ];
 }
 
-function readQuickStart(page: string): Program {
+function readReadme(): Program {
+  const blocks = findBlocks(readFileSync('README.md', 'utf8'));
+  const samples = blocks.filter(({ language }) => language === 'js');
   return {
     name: 'README',
+    note: "adds the setup guide's SIGTERM handler",
     faulted: 'postgres',
-    files: { 'app.mjs': findBlock(page, '// app.mjs') },
+    files: { 'app.mjs': readShutdownHandler() + samples.map(({ code }) => code).join('') },
     args: ['app.mjs'],
-    ordinaryOutput: /^(Leading with|Report for) /,
-    counters: { polls: countRows('polls'), reports: countRows('reports') },
+    ordinaryOutput: /^(Only one process|Leading with|Report for) /,
+    counters: {
+      polls: countRows("events where kind = 'poll'"),
+      reports: countRows("events where kind = 'report'"),
+    },
   };
+}
+
+/** Reads a program that imports the setup guide's `db.ts`. Both come from the first tab, `pg`. */
+function readGuide(name: string, file: string): Program {
+  return {
+    name,
+    note: "adds the setup guide's SIGTERM handler",
+    faulted: 'postgres',
+    files: {
+      ...readFiles('guides/setup', 'db.ts'),
+      [file]: readShutdownHandler() + readFiles(name, file)[file],
+    },
+    args: [file],
+    tables: findBlock(readPage('guides/setup'), 'create table'),
+    counters: { events: countRows('events') },
+  };
+}
+
+function readShutdownHandler(): string {
+  return findBlock(readPage('guides/setup'), "process.once('SIGTERM'");
 }
 
 function readTutorialWorker(): Program {
@@ -79,11 +114,11 @@ function readTutorialWorker(): Program {
   };
 }
 
-function readLeader(): Program {
+function readFileLeader(): Program {
   return {
-    name: 'guides/leader',
+    name: `${NO_DATABASE} (leader)`,
     faulted: undefined,
-    files: readFiles('guides/leader', 'poller.ts'),
+    files: readFiles(NO_DATABASE, 'poller.ts'),
     args: ['poller.ts'],
     ordinaryOutput: /^\d+ leads$/,
     counters: {
@@ -107,8 +142,8 @@ function readRedisLeader(faulted: 'postgres' | 'redis'): Program {
   };
 }
 
-function readSchedule(faulted: Program['faulted']): Program {
-  const page = readFileSync('docs/guides/schedules.md', 'utf8');
+function readLockSchedule(faulted: Program['faulted']): Program {
+  const page = readPage(NO_DATABASE);
   let code = findBlock(page, '// billing.ts') + findBlock(page, 'for (const signal of');
   code = replaceOnce(code, "'0 2 1 * *'", "{ every: '5s' }");
   code = replaceOnce(code, ", { timeZone: 'Europe/Berlin' }", '');
@@ -116,7 +151,7 @@ function readSchedule(faulted: Program['faulted']): Program {
   if (variable) code = replaceOnce(code, "'./locks'", `process.env.${variable}`);
   const ordinaryOutput = /^billing for /;
   return {
-    name: `guides/schedules (${faulted ?? 'directory'})`,
+    name: `${NO_DATABASE} (schedule, ${faulted ?? 'directory'})`,
     note: `uses the page's 5-second interval and signal handler${variable ? `, and connects to ${variable}` : ''}`,
     faulted,
     files: { 'billing.ts': code },
@@ -130,14 +165,12 @@ function readSchedule(faulted: Program['faulted']): Program {
 }
 
 function readJob(): Program {
-  const code = readFiles('guides/jobs', 'import.ts')['import.ts'];
+  const { files, note, ...program } = readGuide('guides/jobs', 'import.ts');
   const enqueue = "await imports.enqueue({ file: 'catalog.csv' }, { id: 'january' });";
   return {
-    name: 'guides/jobs',
-    note: 'adds the `download` and `insert` functions that the page leaves out, and enqueues one job',
-    faulted: 'postgres',
-    files: { 'import.ts': JOB_PREAMBLE + code + enqueue },
-    args: ['import.ts'],
+    ...program,
+    note: `${note} and the functions that the page leaves out, and enqueues one job`,
+    files: { ...files, 'import.ts': JOB_PREAMBLE + files['import.ts'] + enqueue },
     tables: 'create table pages (line text primary key)',
     counters: { pages: countRows('pages') },
   };
@@ -178,8 +211,11 @@ function countHealthyScrapes(): Counter {
 }
 
 function readFiles(name: string, ...files: readonly string[]): Record<string, string> {
-  const page = readFileSync(`docs/${name}.md`, 'utf8');
-  return Object.fromEntries(files.map((file) => [file, findBlock(page, `// ${file}`)]));
+  return Object.fromEntries(files.map((file) => [file, findBlock(readPage(name), `// ${file}`)]));
+}
+
+function readPage(name: string): string {
+  return readFileSync(`docs/${name}.md`, 'utf8');
 }
 
 function findBlock(page: string, start: string): string {
