@@ -22,4 +22,4 @@ export async function connect(holder: string, { databasePort, locks }: Settings)
   return { pool, holdfast };
 }
 
-export type Connection = Awaited<ReturnType<typeof connect>>;
+export type DatabaseClients = Awaited<ReturnType<typeof connect>>;

@@ -38,8 +38,8 @@ export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promi
   async function start(): Promise<void> {
     console.error('Starting an in-memory PostgreSQL database (PGlite)…');
     await Promise.all([database.start(), buildPages()]);
-    const connection = await connect('console', settings);
-    const tour = new Tour({ ...connection, workers, provider });
+    const clients = await connect('console', settings);
+    const tour = new Tour({ ...clients, workers, provider });
     for (const child of children) {
       child.on('step', (report) => tour.addStep(report));
       child.on('dead', () => {
@@ -53,7 +53,7 @@ export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promi
 
     const server = createDemoServer({
       // The demo's server only accepts requests from this machine.
-      console: connection.holdfast.console({
+      console: clients.holdfast.console({
         path: '/',
         authorize: () => true,
         allowActions: true,

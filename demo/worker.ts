@@ -34,9 +34,11 @@ async function book({ seat, order, freezes, isFenced }: Booking): Promise<void> 
     try {
       await (isFenced ? holdfast.withFence(token, sell, { lock }) : plainTransaction(sell));
       await say('stale-write', `sells seat ${seat} to ${order}.`);
+      // Keep the lock for a moment, so that its token fits on a bar in the console's timeline.
+      if (!freezes) await sleep(3_000);
     } catch (error) {
       if (!HoldfastError.is(error, 'stale-token')) throw error;
-      const text = `tries to sell the seat. The database has already seen token ${error.details.mark}, so it rejects the write.`;
+      const text = `tries to sell the seat, but its token ${grant.token} is older than token ${error.details.mark}, so the database rejects the write.`;
       await say('stale-write', text, { text: 'See the rejected write', href: '#/rejections' });
     }
   });

@@ -1,6 +1,8 @@
 /** The panel next to the console. It starts the stories, shows their logs, and reports any process that has died. */
 import { signal } from '@preact/signals';
 import { type JSX, render } from 'preact';
+import { countSharedDigits, TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
+import { Tokens } from '../../packages/console/src/tokens.tsx';
 import type { DemoState, ProcessState, Step, StoryId, StoryState } from '../protocol.ts';
 
 const POLL_MS = 300;
@@ -120,6 +122,7 @@ function Process({ name, pid, status }: ProcessState): JSX.Element {
 function Story(props: { story: StoryState; number: number; isReady: boolean }): JSX.Element {
   const { id, title, summary, buttons, status, steps } = props.story;
   const isEnabled = props.isReady && status === 'idle';
+  const tokens = steps.flatMap(({ text }) => text.match(TOKEN_PATTERN) ?? []).map(Number);
   return (
     <section class="demo-story" aria-label={title} data-status={status}>
       <h3>
@@ -141,17 +144,18 @@ function Story(props: { story: StoryState; number: number; isReady: boolean }): 
       </div>
       <ol aria-live="polite">
         {steps.map((step, index) => (
-          <StepLine key={index} {...step} />
+          <StepLine key={index} {...step} shared={countSharedDigits(tokens)} />
         ))}
       </ol>
     </section>
   );
 }
 
-function StepLine({ text, tone, link }: Step): JSX.Element {
+function StepLine(props: Step & { readonly shared: number | undefined }): JSX.Element {
+  const { text, tone, link, shared } = props;
   return (
     <li data-tone={tone} ref={reveal}>
-      {text} {link && <a href={link.href}>{link.text}</a>}
+      <Tokens text={text} shared={shared} /> {link && <a href={link.href}>{link.text}</a>}
     </li>
   );
 }

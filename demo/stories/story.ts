@@ -2,11 +2,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobDetails } from 'holdfast';
 import type { Child } from '../child.ts';
-import type { Connection } from '../connect.ts';
+import type { DatabaseClients } from '../connect.ts';
 import type { Step, StoryId } from '../protocol.ts';
 import type { Provider } from '../provider.ts';
 
-export interface Stage extends Connection {
+export interface Stage extends DatabaseClients {
   readonly workers: readonly [Child, Child];
   readonly provider: Provider;
 }

@@ -191,10 +191,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     locks.reportRejection({ ...refused, token: late.token, mark: next.token });
     const title = page.locator('.rejection title');
     await title.waitFor({ state: 'attached' });
-    const told = `rejected: token ${late.token} < ${next.token}, api-7 tried to write to file pages .* after it lost the lock`;
+    const told = `api-7 lost the lock, and .* later it tried to write to file pages. Its token ${late.token} is older than token ${next.token}, so it was rejected`;
     expect(await title.textContent()).toMatch(new RegExp(told));
+    await page.locator('.timeline .notice', { hasText: new RegExp(told) }).waitFor();
     await page.getByRole('link', { name: 'Rejected writes' }).click();
-    await page.getByText(`${late.token} < ${next.token}`).waitFor();
+    const row = page.locator('.row', { hasText: `${late.token} older` });
+    await row.getByText(`${next.token} newer`).waitFor();
+    expect(await row.locator('.differing').count()).toBe(2);
   });
 
   test.for(['directory', 'postgres'])(

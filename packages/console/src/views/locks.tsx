@@ -11,6 +11,7 @@ import {
 import { linkTo } from '../navigation.ts';
 import { type Column, HeldFor, HolderTtl, Search, Table } from '../parts.tsx';
 import { failure, survey, surveyedMs } from '../survey.ts';
+import { Tokens } from '../tokens.tsx';
 import { explainEmpty, UncountedWaiters, UnlistedLocks } from './caveats.tsx';
 import { LocksHeading } from './headings.tsx';
 
@@ -134,12 +135,16 @@ function holdersCell({ holders }: Queue): ComponentChildren {
     : `${requesterName(first)} and ${others.length} more`;
 }
 
-export function TokenText({ lockRequest }: { readonly lockRequest: LockRequest }): JSX.Element {
+export function TokenText(props: {
+  readonly lockRequest: LockRequest;
+  readonly shared?: number | undefined;
+}): JSX.Element {
+  const { lockRequest, shared } = props;
   if (lockRequest.token === 0)
     return <code title="A transaction lock doesn't need a fencing token">-</code>;
   return (
     <code title="Once a guard has seen this fencing token, it rejects all lower ones">
-      {lockRequest.token}
+      <Tokens text={lockRequest.token} shared={shared} />
     </code>
   );
 }

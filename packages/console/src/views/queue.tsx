@@ -17,6 +17,7 @@ import { usePolling } from '../polling.ts';
 import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
+import { countSharedDigits } from '../token-digits.ts';
 import { BreakLock } from './break-lock.tsx';
 import { UncountedWaiters } from './caveats.tsx';
 import { DetailHeading } from './headings.tsx';
@@ -96,6 +97,9 @@ function Awaited({
 }
 
 function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
+  // A transaction lock's token is 0, and isn't shown.
+  const tokens = [...queue.holders, ...queue.waiters].flatMap(({ token }) => token || []);
+  const shared = countSharedDigits(tokens);
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: a long queue must scroll by keyboard
     <section class="queue" tabIndex={0}>
@@ -105,6 +109,7 @@ function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
           name={queue.name}
           lockRequest={lockRequest}
           place="Holder"
+          shared={shared}
         />
       ))}
       {queue.waiters.map((lockRequest, i) => (
@@ -113,6 +118,7 @@ function Requesters({ queue }: { readonly queue: Queue }): JSX.Element {
           name={queue.name}
           lockRequest={lockRequest}
           place={`#${i + 1}`}
+          shared={shared}
         />
       ))}
     </section>
@@ -123,8 +129,9 @@ function LockRequestCard(props: {
   readonly name: string;
   readonly lockRequest: LockRequest;
   readonly place: string;
+  readonly shared: number | undefined;
 }): JSX.Element {
-  const { name, lockRequest, place } = props;
+  const { name, lockRequest, place, shared } = props;
   const readMs = useMemo(Date.now, [lockRequest]);
   const holds = place === 'Holder';
   return (
@@ -135,7 +142,7 @@ function LockRequestCard(props: {
         <span>in a transaction ({lockRequest.session})</span>
       ) : (
         <span>
-          token <TokenText lockRequest={lockRequest} />
+          token <TokenText lockRequest={lockRequest} shared={shared} />
         </span>
       )}
       <span>

@@ -3,6 +3,8 @@ import type { JSX } from 'preact';
 import type { RejectedWrite } from '../../../holdfast/src/operator/console/protocol.ts';
 import { type Column, Moment, Table } from '../parts.tsx';
 import { survey } from '../survey.ts';
+import { countSharedDigits } from '../token-digits.ts';
+import { Tokens } from '../tokens.tsx';
 import { explainEmpty, UnrecordedRejections } from './caveats.tsx';
 
 const COLUMNS: readonly Column<RejectedWrite>[] = [
@@ -12,23 +14,25 @@ const COLUMNS: readonly Column<RejectedWrite>[] = [
     cell: ({ holder }) => <span class="rejected">{holder ?? 'unknown'}</span>,
   },
   { title: 'Newer holder', cell: ({ newerHolder }) => newerHolder ?? 'unknown' },
-  {
-    title: 'Tokens',
-    cell: ({ token, mark }) =>
-      token === 0 ? (
-        <span class="faint">none (a transaction lock)</span>
-      ) : (
-        <code>
-          {token} {mark && `${token < mark ? '<' : 'vs.'} ${mark}`}
-        </code>
-      ),
-    width: '2fr',
-    isWide: true,
-  },
+  { title: 'Tokens', cell: tokensCell, width: '2fr', isWide: true },
   { title: 'Guard', cell: ({ guard }) => guard, width: '5rem', isWide: true },
   { title: 'Times', cell: ({ times }) => times.toLocaleString(), width: '4rem', isWide: true },
   { title: 'When', cell: ({ lastMs }) => <Moment ms={lastMs} />, width: '6rem' },
 ];
+
+/** Puts the rejected token above the one that the resource had already seen, so their digits line up. */
+function tokensCell({ token, mark }: RejectedWrite): JSX.Element {
+  if (token === 0) return <span class="faint">none (a transaction lock)</span>;
+  if (!mark) return <code>{token}</code>;
+  const shared = countSharedDigits([token, mark]);
+  return (
+    <code>
+      <Tokens text={token} shared={shared} /> {token < mark ? 'older' : 'rejected'}
+      <br />
+      <Tokens text={mark} shared={shared} /> {token < mark ? 'newer' : 'already seen'}
+    </code>
+  );
+}
 
 export function Rejections(): JSX.Element {
   const { rejections = [], rejected = 0 } = survey.value ?? {};

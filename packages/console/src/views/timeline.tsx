@@ -5,6 +5,8 @@ import type { RejectedWrite } from '../../../holdfast/src/operator/console/proto
 import { formatDuration, formatTime, now } from '../clock.ts';
 import { survey } from '../survey.ts';
 import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
+import { countSharedDigits } from '../token-digits.ts';
+import { Tokens } from '../tokens.tsx';
 import { width as consoleWidth } from '../width.ts';
 import { TimelineLegend } from './legends.tsx';
 
@@ -22,7 +24,7 @@ const NAMES_WIDTH = 200;
 /** With less room for each, the bars of a hot lock would blur into rows that seem to overlap. */
 const BAR_WIDTH = 10;
 /** The room that a digit of a token needs, in hundredths of a pixel. */
-const DIGIT_WIDTH = 750;
+const DIGIT_WIDTH = 800;
 
 interface Scale {
   /** The position of a time, in percent of the width. */
@@ -56,6 +58,13 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
   const holders = [...new Set(seen.map(({ bar }) => bar.tenure.holder).reverse())];
   const names = holders.slice(0, ROWS_MAX);
   const height = names.length * ROW_HEIGHT;
+  const shared = countSharedDigits(
+    seen.flatMap(({ bar, rejections }) => [
+      bar.tenure.token,
+      ...rejections.flatMap(({ mark }) => mark || []),
+    ]),
+  );
+  const rejected = seen.findLast(({ rejections }) => rejections.length > 0);
   return (
     <section class="timeline">
       <div class="tools">
@@ -72,7 +81,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
           </button>
         ))}
         <span class="faint">
-          Bars are labeled with their fencing token.
+          Bars show fencing tokens. A higher token is newer.
           {isCut && ` Only the last ${room} holds are shown.`}
           {holders.length > ROWS_MAX &&
             ` ${holders.length - ROWS_MAX} earlier holders aren't shown.`}
@@ -97,7 +106,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
                   height={ROW_HEIGHT}
                   aria-hidden="true"
                 >
-                  <TenureBar {...extents[i]!} bar={row.bar} at={at} />
+                  <TenureBar {...extents[i]!} bar={row.bar} at={at} shared={shared} />
                   {row.rejections.map((rejection) => (
                     <RejectionMark
                       key={JSON.stringify(rejection)}
@@ -112,17 +121,25 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
         </svg>
       </div>
       <TimelineLegend />
+      {rejected && (
+        <p class="notice">
+          <Tokens text={describeRejection(rejected.rejections[0]!, rejected.bar)} shared={shared} />
+        </p>
+      )}
       <details>
         <summary>Show as text</summary>
         <ul class="plain">
           {seen
             .toReversed()
             .flatMap(({ bar, rejections }) => [
-              ...rejections.map((rejection) => (
-                <li key={JSON.stringify(rejection)}>{describeRejection(rejection, bar)}</li>
-              )),
-              <li key={bar.tenure.token}>{describeTenure(bar)}</li>,
-            ])}
+              ...rejections.map((rejection) => describeRejection(rejection, bar)),
+              describeTenure(bar),
+            ])
+            .map((text, at) => (
+              <li key={at}>
+                <Tokens text={text} shared={shared} />
+              </li>
+            ))}
         </ul>
       </details>
     </section>
@@ -158,7 +175,10 @@ function Ticks(props: {
   );
 }
 
-function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Bar }): JSX.Element {
+function TenureBar(
+  props: Scale & Extent & { readonly bar: Bar; readonly shared: number | undefined },
+): JSX.Element {
+  const { bar, at, left, right, shared } = props;
   const { tenure, fromMs, estimated } = bar;
   const token = String(tenure.token);
   const width = right - left;
@@ -171,7 +191,7 @@ function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Ba
       <rect x={`${left}%`} y="3" width={`${width}%`} height={ROW_HEIGHT - 6} rx="3" />
       {width * (consoleWidth.value - NAMES_WIDTH) > DIGIT_WIDTH * (token.length + 1) && (
         <text x={`${left + width / 2}%`} y="19" text-anchor="middle">
-          {token}
+          <Tokens text={token} shared={shared} tag="tspan" />
         </text>
       )}
     </g>
@@ -202,7 +222,8 @@ function describeRejection(
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
   const often = times > 1 ? ` (${times} attempts)` : '';
-  return `rejected: token ${token}${mark ? ` < ${mark}` : ''}, ${client} tried to write to ${guard} ${resource} ${late} after it lost the lock${often}`;
+  const comparison = mark && token < mark ? ` is older than token ${mark}, so it` : '';
+  return `${client} lost the lock, and ${late} later it tried to write to ${guard} ${resource}${often}. Its token ${token}${comparison} was rejected.`;
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {
