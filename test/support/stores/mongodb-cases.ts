@@ -76,7 +76,7 @@ export const MONGO_CASES: Cases<MongoFixture> = {
         );
       return pause(5).then(() => assert.fail('the callback failed'));
     };
-    await assert.rejects(holdfast.withLock('a', callback), /the callback has failed/);
+    await assert.rejects(holdfast.withLock('a', callback), /the callback failed/);
     await Promise.all(writes);
     assert.deepEqual(await readAll(), {});
   },
@@ -169,7 +169,7 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
       holdfast.withLock('a', (session) =>
         save(session).then(() => assert.fail('the callback failed')),
       ),
-      /the callback has failed/,
+      /the callback failed/,
     );
     await holdfast.withLock('a', save);
     assert.deepEqual(await readAll(), { a: 'new' });
@@ -206,7 +206,7 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
         Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the callback failed'));
       await assert.rejects(
         holdfast.withLock('a', callback),
-        isOn ? /the callback has failed/ : /doesn't use the callback's session/,
+        isOn ? /the callback failed/ : /doesn't use the callback's session/,
       );
       assert.deepEqual(await readAll(), {});
     }

@@ -358,7 +358,7 @@ const CASES: Cases<SqliteFixture> = {
       starting = jobs.enqueue(undefined, { id: 'a' }).then(({ created }) => created);
       assert.fail('the callback failed');
     };
-    await assert.rejects(holdfast.withLock('a', callback), /the callback has failed/);
+    await assert.rejects(holdfast.withLock('a', callback), /the callback failed/);
     assert.deepEqual([await starting, (await jobs.get('a'))?.state], [true, 'waiting']);
   },
   async "job queries don't block the event loop while the file is busy"({ connectOther }) {
