@@ -12,37 +12,44 @@ interface Section {
 /** A name that ends in `/` matches the rest of that folder, so new pages appear automatically. */
 const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   'Getting started': [
-    ...inFolder('guides', 'why-fencing do-you-need-this'),
-    ...inFolder('start', 'postgres redis one-machine kubernetes'),
+    'start/postgres',
+    ...inFolder('guides', 'setup why-fencing do-you-need-this'),
     'glossary',
   ],
-  'Locks and leader election': inFolder(
-    'guides',
-    'database locks leader redis-and-postgres limits work-distribution',
-  ),
+  'Locks and leader election': inFolder('guides', 'database leader limits locks'),
   'Jobs and schedules': inFolder('guides', 'schedules jobs delays-and-ordering effects queues'),
-  Databases: inFolder('guides', 'mysql sqlite mongodb redis migrations follow'),
+  'Tools and integrations': inFolder(
+    'guides',
+    'frameworks testing testing-faults console command-line',
+  ),
+  Production: [
+    ...inFolder('production', 'service backends platforms permissions poolers shutdown'),
+    ...inFolder('production', 'monitoring troubleshooting backups upgrades'),
+    'production/',
+  ],
+  'Without a database': [
+    'guides/without-a-database',
+    ...inFolder('start', 'one-machine redis kubernetes'),
+    ...inFolder('guides', 'work-distribution web-locks other-languages'),
+  ],
+  Databases: inFolder('guides', 'mysql sqlite mongodb redis redis-and-postgres migrations follow'),
   'Files, services, and devices': inFolder(
     'guides',
     'files object-stores http-services caches devices',
   ),
   'Shared state and CRDTs': inFolder('guides', 'coordination shared-state unique-names offline'),
   'Untrusted clients and servers': inFolder('guides', 'tenants witnesses threshold-signatures'),
-  'Tools and integrations': [
-    ...inFolder('guides', 'frameworks testing console command-line'),
-    'guides/',
-  ],
-  Production: [
-    ...inFolder('production', 'service backends platforms permissions poolers shutdown'),
-    ...inFolder('production', 'monitoring troubleshooting backups upgrades'),
-    'production/',
-  ],
+  'Extending Holdfast': ['guides/'],
   'Migrating to Holdfast': ['comparison', 'from/redlock', 'from/'],
   'Guarantees and performance': ['guarantees', 'benchmarks', 'stability'],
   'Textbook systems': ['systems', 'simulator'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
-  API: ['reference/api/'],
+  'Main types': inFolder(
+    'reference/api/types',
+    'Holdfast JobHandle Job LockClient Grant Election HoldfastError',
+  ),
+  Modules: ['reference/api/'],
   Project: [
     ...inFolder('project', 'changelog security architecture contributing style'),
     'adr/index',

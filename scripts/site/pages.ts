@@ -4,8 +4,8 @@
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { posix } from 'node:path';
-import { listFiles, listPages, toSlug } from '../markdown.ts';
-import type { ApiPage } from './api.ts';
+import { listFiles, listPages, toCodeGroups, toSlug } from '../markdown.ts';
+import { type ApiPage, toTypeRoute } from './api.ts';
 
 export interface Site {
   /** Route → Markdown. */
@@ -15,6 +15,8 @@ export interface Site {
 }
 
 const CODE_OR_LINK = /```[\s\S]*?```|`[^`]*`|(?<=\]\(|^\[[^\]]+\]: )(?![a-z]+:)([^)\s#]+)/gm;
+/** If a link to a source file is labeled with a type's name, it leads to that type's API page instead. */
+const TYPE_LINK = /\[`(\w+)`\]\(\/files\/packages\/.*?\)/g;
 const IMAGE = /\.(png|svg|gif)$/;
 const LANGUAGES: Readonly<Record<string, string>> = {
   ...Object.fromEntries(['ts', 'js', 'json', 'yaml', 'sql', 'sh', 'html'].map((end) => [end, end])),
@@ -38,11 +40,13 @@ export function collectPages(api: readonly ApiPage[]): Site {
     else assets.set(route, path);
     return route;
   };
+  const linkToType = (link: string, name: string): string =>
+    pages.has(toTypeRoute(name)) ? `[\`${name}\`](/${toTypeRoute(name)})` : link;
   for (const path of reached) {
     const text = toMarkdown(path).replace(CODE_OR_LINK, (code, link?: string) =>
       link ? `/${place(posix.join(posix.dirname(path), link, '.'))}` : code,
     );
-    pages.set(toRoute(path), text);
+    pages.set(toRoute(path), text.replace(TYPE_LINK, linkToType));
   }
   return { pages, assets };
 }
@@ -63,7 +67,7 @@ function toMarkdown(path: string): string {
     return `# ${path}\n\n${items.join('\n')}\n`;
   }
   if (!path.endsWith('.md')) return `# ${path}\n\n${toBlock(path)}`;
-  const text = readFileSync(path, 'utf8');
+  const text = toCodeGroups(readFileSync(path, 'utf8'));
   return /^examples\/.+\/README/.test(path) ? appendCode(text, posix.dirname(path)) : text;
 }
 

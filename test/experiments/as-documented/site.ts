@@ -148,7 +148,7 @@ async function searchForTerms({ page, faults }: Visit): Promise<boolean> {
     await page.getByRole('button', { name: 'Search' }).click();
     await page.locator('#localsearch-input').fill(term);
     // The box starts out with the previous search's results, so wait until this term is highlighted.
-    const highlight = page.locator('mark', { hasText: term.split(' ')[0]! });
+    const highlight = page.locator('mark', { hasText: term.split(' ').at(-1)! });
     await page.locator('a.result', { has: highlight }).first().waitFor();
     const results = (await page.locator('a.result').all()).slice(0, 3);
     const links = await Promise.all(results.map((result) => result.getAttribute('href')));
