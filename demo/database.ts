@@ -1,4 +1,7 @@
-/** The database process: PGlite, which is PostgreSQL compiled to WebAssembly, in memory and behind its socket server. */
+/**
+ * The database process: PGlite, which is PostgreSQL compiled to WebAssembly, in memory and behind
+ * its socket server.
+ */
 import { PGlite } from '@electric-sql/pglite';
 import { PGLiteSocketServer } from '@electric-sql/pglite-socket';
 import { report } from './parent.ts';

@@ -1,4 +1,4 @@
-/** Ports on loopback. The demo has no login, so nothing in it listens anywhere else. */
+/** Helpers for listening on 127.0.0.1. The demo has no login, so it never listens anywhere else. */
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 

@@ -1,4 +1,7 @@
-/** The demo's main process. It starts a database and two workers, serves the console, and runs the stories. */
+/**
+ * The demo's main process. It starts a database and two workers, serves the console, and runs the
+ * stories.
+ */
 import { fileURLToPath } from 'node:url';
 import { Child } from './child.ts';
 import { connect } from './connect.ts';
@@ -25,7 +28,8 @@ export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promi
   const database = new Child('database', {
     file: new URL('database.mjs', import.meta.url),
     settings,
-    // Optimizing all of PostgreSQL's WebAssembly would take longer than the demo's few queries ever will.
+    // Optimizing all of PostgreSQL's WebAssembly would take longer than the demo's few queries ever
+    // will.
     execArgv: ['--liftoff-only'],
   });
   const file = new URL('worker.mjs', import.meta.url);

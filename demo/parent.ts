@@ -1,4 +1,7 @@
-/** A child process's connection to the demo's main process. Importing it ties the child's life to its parent's. */
+/**
+ * Lets a child process report to the demo's main process. Importing this file also makes the child
+ * exit when the main process does.
+ */
 import type { Report } from './protocol.ts';
 
 // The channel closes when the main process exits, even if it was killed.
@@ -6,7 +9,10 @@ process.on('disconnect', () => process.exit());
 // Ctrl-C reaches every process in the terminal, and the main process stops its children itself.
 process.on('SIGINT', () => {});
 
-/** Resolves once the report has left this process, so that it arrives even if the process freezes next. */
+/**
+ * Resolves once the report has left this process, so that it arrives even if the process freezes
+ * next.
+ */
 export function report(message: Report): Promise<void> {
   return new Promise((resolve) => process.send!(message, () => resolve()));
 }

@@ -23,7 +23,10 @@ export interface StoryState {
 export interface ProcessState {
   readonly name: string;
   readonly pid: number | undefined;
-  /** A process is `killed` if a story did it on purpose, and `dead` if it exited for any other reason. */
+  /**
+   * A process is `killed` if a story did it on purpose, and `dead` if it exited for any other
+   * reason.
+   */
   readonly status: 'starting' | 'running' | 'frozen' | 'killed' | 'dead';
   /** The signal or exit code of a process that has exited. */
   readonly exit: string | undefined;

@@ -1,4 +1,7 @@
-/** A stand-in for a payment provider. It charges the card, but drops the connection the first time it sees an order. */
+/**
+ * A stand-in for a payment provider. It charges the card, but drops the connection the first time
+ * it sees an order.
+ */
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { listen } from './listen.ts';

@@ -1,4 +1,7 @@
-/** Where the demo's processes find each other. The main process passes these settings to its children. */
+/**
+ * The settings that tell the demo's processes how to find each other. The main process passes them
+ * to its children.
+ */
 
 export interface Settings {
   readonly databasePort: number;

@@ -31,7 +31,10 @@ export class Tour {
     });
   }
 
-  /** Starts the story that has this button. Does nothing if it's unfinished or another story is running. */
+  /**
+   * Starts the story that has this button, unless that story is unfinished or another one is
+   * running.
+   */
   press(button: string): void {
     const story = STORIES.find(({ buttons }) => Object.hasOwn(buttons, button));
     const isBlocked = this.stories.some(

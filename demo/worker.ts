@@ -1,4 +1,7 @@
-/** A worker process. It's an ordinary Holdfast application, except that it narrates what it does and can freeze on request. */
+/**
+ * A worker process. It's an ordinary Holdfast application, except that it narrates what it does and
+ * can freeze on request.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HoldfastError } from 'holdfast';
 import type pg from 'pg';
@@ -24,8 +27,9 @@ async function book({ seat, order, freezes, isFenced }: Booking): Promise<void> 
       'stale-write',
       `gets the lock with fencing token ${grant.token}. Seat ${seat} is free.`,
     );
-    // Given the grant itself, Holdfast would notice the expired lease before it even asked the database. This plain copy,
-    // which is what you'd send to another service, shows that the database doesn't rely on that check.
+    // If we passed the grant itself, Holdfast would notice the expired lease without asking the
+    // database. We pass a plain copy, like the one you'd send to another service, to show that the
+    // database rejects the token on its own.
     const token = grant.toJSON();
     if (freezes) await freeze();
 
@@ -88,7 +92,8 @@ holdfast.defineJob('payment', (payment: { order: string; cents: number }, job) =
   ),
 );
 
-// The rest is background traffic, so that the console has a leader, a schedule, and some throughput to show.
+// The rest is background traffic, so that the console has a leader, a schedule, and some throughput
+// to show.
 const emails = holdfast.defineJob('email', async (_payload: { reader: number }) => {
   await sleep(100 + Math.random() * 700);
 });
@@ -110,10 +115,13 @@ process.on('message', async (booking: Booking) => {
 });
 await report({ type: 'running' });
 
-/** Blocks the event loop like a long garbage collection pause, so that no timer fires and no lease is renewed. */
+/**
+ * Blocks the event loop like a long garbage collection pause, so that no timer fires and no lease
+ * is renewed.
+ */
 async function freeze(): Promise<void> {
-  // PGlite runs one transaction at a time, so freezing in the middle of one would block every other process.
-  // Holding the pool's only connection rules that out.
+  // PGlite runs one transaction at a time, so freezing in the middle of one would block every other
+  // process. Holding the pool's only connection rules that out.
   const connection = await pool.connect();
   await say('stale-write', `freezes for ${FREEZE_SECONDS} seconds, so its lock will expire.`);
   await report({ type: 'frozen' });
@@ -123,7 +131,10 @@ async function freeze(): Promise<void> {
   await say('stale-write', 'wakes up and carries on as if it still held the lock.');
 }
 
-/** A transaction that doesn't check any fencing token, which is what you'd write with most lock libraries. */
+/**
+ * A transaction that doesn't check any fencing token, which is what you'd write with most lock
+ * libraries.
+ */
 async function plainTransaction(write: (tx: pg.PoolClient) => Promise<unknown>): Promise<void> {
   const connection = await pool.connect();
   try {

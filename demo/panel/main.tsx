@@ -1,4 +1,7 @@
-/** The panel next to the console. It starts the stories, shows their logs, and reports any process that has died. */
+/**
+ * The panel next to the console. It starts the stories, shows their logs, and reports any process
+ * that has died.
+ */
 import { signal } from '@preact/signals';
 import { type JSX, render } from 'preact';
 import { countSharedDigits, TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
@@ -11,7 +14,10 @@ const TIMEOUT_MS = 5_000;
 const demo = signal<DemoState | undefined>(undefined);
 const isReachable = signal(true);
 const isCollapsed = signal(false);
-/** The story that was just started from this tab. The console opens its first link as soon as there is one. */
+/**
+ * The story that was just started from this tab. The console opens its first link as soon as there
+ * is one.
+ */
 let following: StoryId | undefined;
 
 async function request(method: 'GET' | 'POST', path: string): Promise<void> {
@@ -131,7 +137,7 @@ function Story(props: { story: StoryState; number: number; isReady: boolean }): 
       <p>{summary}</p>
       <div class="demo-buttons">
         {buttons.map((button) => (
-          // A disabled button would lose the keyboard focus.
+          // We use `aria-disabled`, because a `disabled` button would lose the keyboard focus.
           <button
             type="button"
             key={button}

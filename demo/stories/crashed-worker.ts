@@ -1,4 +1,7 @@
-/** A worker is killed in the middle of an import, and the other worker resumes from the last checkpoint. */
+/**
+ * A worker is killed in the middle of an import, and the other worker resumes from the last
+ * checkpoint.
+ */
 import type { JobDetails } from 'holdfast';
 import { TTL_SECONDS } from '../connect.ts';
 import { isFinished, linkToJob, type Story, type StoryRun, until } from './story.ts';

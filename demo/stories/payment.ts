@@ -1,4 +1,7 @@
-/** A payment provider charges a card and then drops the connection. The visitor tells Holdfast what happened. */
+/**
+ * A payment provider charges a card and then drops the connection. The visitor tells Holdfast what
+ * happened.
+ */
 import { isFinished, linkToJob, type Story, type StoryRun, until } from './story.ts';
 
 export const payment: Story = {

@@ -1,4 +1,7 @@
-/** A worker freezes while it holds the lock on a seat, and writes after another worker has sold that seat. */
+/**
+ * A worker freezes while it holds the lock on a seat, and writes after another worker has sold that
+ * seat.
+ */
 import { once } from 'node:events';
 import type { Story, StoryRun } from './story.ts';
 

@@ -1,4 +1,7 @@
-/** What a story is, and what it can work with. A story's conclusion always comes from reading the database afterward. */
+/**
+ * The types and helpers that the demo's stories share. A story always bases its conclusion on what
+ * it reads from the database afterward.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobDetails } from 'holdfast';
 import type { Child } from '../child.ts';

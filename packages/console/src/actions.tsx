@@ -18,8 +18,8 @@ export function IfAllowed(props: {
 }): JSX.Element | null {
   const isAllowed = useSignal<boolean | undefined>(undefined);
   useEffect(() => {
-    const show = (answer: boolean): void => {
-      isAllowed.value = answer;
+    const show = (mayChange: boolean): void => {
+      isAllowed.value = mayChange;
     };
     read('may-change', {}).then(show, () => show(false));
   }, []);
@@ -29,17 +29,17 @@ export function IfAllowed(props: {
   return isAllowed.value === false ? <p class="faint">{rejection}</p> : null;
 }
 
-/** Returns the outcome of the last action as text, and the function that starts one. */
-export function useAction(): [string, (work: () => Promise<string>) => Promise<void>] {
+/** Returns the last action's outcome as a message, and a function that starts an action. */
+export function useAction(): [string, (send: () => Promise<string>) => Promise<void>] {
   const outcome = useSignal('');
-  const start = async (work: () => Promise<string>): Promise<void> => {
+  const start = async (send: () => Promise<string>): Promise<void> => {
     outcome.value = '…';
-    outcome.value = await work().catch(errorMessage);
+    outcome.value = await send().catch(errorMessage);
   };
   return [outcome.value, start];
 }
 
-/** Sends an action that answers with a sentence on its outcome. */
+/** Sends an action to the server, and returns the message that describes its outcome. */
 export async function repair(
   action: JobAction | 'run',
   query: Query,
@@ -56,7 +56,10 @@ interface ActionProps {
   readonly start: ReturnType<typeof useAction>[1];
 }
 
-/** With a `warning`, the action needs a confirmation. Its button appears somewhere else, so a double click can't press it. */
+/**
+ * A button that sends an action. If you pass a `warning`, it asks for confirmation first. The
+ * Confirm button appears in a different place, so a double click can't press it.
+ */
 export function ActionButton(
   props: ActionProps & { readonly onOutcome?: (outcome: Outcome) => void },
 ): JSX.Element {
@@ -92,11 +95,15 @@ export function ActionButton(
   );
 }
 
-/** A button that retries failed jobs in bulk. If it skips any because of their ordering keys, a second button offers to include them. */
+/**
+ * A button that retries failed jobs in bulk. If it skips any because of their ordering keys, a
+ * second button offers to include them.
+ */
 export function BulkRetryButton(props: ActionProps): JSX.Element {
   const skipped = useSignal({ count: 0, filter: props.query });
   const remember = (outcome: Outcome): void => {
-    // By the time of the second click, a schedule may have a newer run.
+    // Remember which run was retried, because its schedule may start a newer run before the user
+    // clicks the second button.
     const filter =
       props.action === 'run'
         ? { parentName: props.query.name!, parentId: (outcome as RunOutcome).id }

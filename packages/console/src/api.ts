@@ -11,11 +11,11 @@ import {
 import { orUnavailable, readLines } from './network.ts';
 import type { Query } from './route.ts';
 
-/** Undefined until the handler has answered. */
+/** How this console is set up. It's `undefined` until the server has responded. */
 export const about = signal<About | undefined>(undefined);
 export const program = computed(() => about.value?.program ?? 'holdfast');
 export const namespace = computed(() => about.value?.namespace ?? '');
-/** Rises with each action, so that pages show its effect at once. */
+/** Counts the user's actions. Pages reload their data when it changes, to show the result. */
 export const actionCount = signal(0);
 
 export async function read<N extends keyof Reads>(

@@ -4,8 +4,8 @@ import { signal } from '@preact/signals';
 export const now = signal(Date.now());
 
 /**
- * Whether this tab is visible. Hidden tabs send no requests: over HTTP/1.1 all tabs share the six
- * connections that a browser opens to one server.
+ * Whether this tab is visible. Hidden tabs don't send requests, because over HTTP/1.1, a browser
+ * only opens six connections to a server, and all of its tabs share them.
  */
 export const visible = signal(!document.hidden);
 
@@ -19,7 +19,7 @@ export function startClock(): void {
   }, 250);
 }
 
-/** Two significant digits: `3.2 s`, `4 min`, `5 h`. */
+/** Formats a duration in a single unit, such as `3.2 s`, `4 min`, or `5 h`. */
 export function formatDuration(ms: number): string {
   if (ms < 0) return '0 s';
   if (ms < 10_000) return `${(ms / 1_000).toFixed(1)} s`;

@@ -1,4 +1,4 @@
-/** Works out from the lock queues which replica holds which names in each work distribution. */
+/** Uses the lock queues to find out which replica holds which names in each work distribution. */
 
 import type { LockRequest, Queue } from '../../holdfast/src/backend/contract.ts';
 import { decodeComponent } from '../../holdfast/src/base/url.ts';
@@ -14,7 +14,9 @@ export interface Replica {
   /** The name of the distribution, with its namespace. */
   readonly distribution: string;
   readonly holder: string;
-  /** A replica that has left the group keeps its names until their work has ended. */
+  /**
+   * False once the replica has left the group. It still holds each name until that task finishes.
+   */
   readonly isMember: boolean;
   readonly held: string[];
   readonly awaited: string[];

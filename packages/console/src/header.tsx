@@ -1,4 +1,7 @@
-/** The bar at the top of every page. On a narrow screen, everything but the connection status collapses into a menu. */
+/**
+ * The bar at the top of every page. On a narrow screen, everything but the connection status
+ * collapses into a menu.
+ */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { about, namespace } from './api.ts';

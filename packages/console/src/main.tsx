@@ -32,7 +32,7 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
 
 function Frame(): JSX.Element {
   const View = VIEWS[currentPage.value];
-  // The query isn't part of the key, so that switching tabs doesn't reload the rest of the page.
+  // This key leaves out the route's query, so that switching tabs doesn't remount the whole page.
   const place = formatRoute({ ...route.value, query: undefined });
   return (
     <div class="console" ref={trackWidth}>
@@ -46,7 +46,7 @@ function Frame(): JSX.Element {
   );
 }
 
-/** Says what couldn't be read. */
+/** Warns the user when some or all of the current state couldn't be read. */
 function Notices(): JSX.Element | null {
   const [error, gaps = []] = [failure.value, survey.value?.gaps];
   if (error) return <p role="alert">Couldn't read the current state: {error.message}</p>;
@@ -61,7 +61,7 @@ const needsQueues = computed(() => ['locks', 'queue', 'distributions'].includes(
 function onKey(event: KeyboardEvent): void {
   const typing = event.target instanceof HTMLInputElement ? event.target : undefined;
   if (event.key === 'Escape' && typing?.type === 'text') {
-    // Losing the focus applies the text of a field, so the old text comes back first.
+    // A field applies its text when it loses focus, so restore the old text first.
     typing.value = typing.defaultValue;
     typing.blur();
   }
@@ -70,7 +70,10 @@ function onKey(event: KeyboardEvent): void {
   document.querySelector<HTMLInputElement>('input[type=search]')?.focus();
 }
 
-/** By the second click of a double click, another button may be under the pointer, such as Unpause instead of Pause. */
+/**
+ * Ignores the second click of a double click on a button. By then, a different button may be under
+ * the pointer, such as Unpause instead of Pause.
+ */
 function ignoreSecondClick(event: MouseEvent): void {
   if (event.detail < 2 || !(event.target as Element).closest('main button')) return;
   event.preventDefault();

@@ -21,7 +21,7 @@ export function linkToOrderingKey(name: string, orderingKey: string): string {
   return linkTo('jobs', '', { name, orderingKey });
 }
 
-/** The jobs that a job or run enqueued. */
+/** Links to the list of jobs that were enqueued by a job or a scheduled run. */
 export function linkToItems({ name, id }: JobId): string {
   return linkTo('jobs', '', { parentName: name, parentId: id });
 }

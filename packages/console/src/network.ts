@@ -2,9 +2,9 @@
 import { HoldfastError } from '../../holdfast/src/model/errors.ts';
 
 /** Turns a network failure into `unavailable`. */
-export async function orUnavailable<T>(answer: Promise<T>): Promise<T> {
+export async function orUnavailable<T>(response: Promise<T>): Promise<T> {
   try {
-    return await answer;
+    return await response;
   } catch (error) {
     if ((error as Error).name === 'AbortError') throw error;
     throw new HoldfastError(

@@ -23,7 +23,10 @@ export const PAGE_INFO: Readonly<Record<Page, PageInfo>> = {
   rejections: { title: 'Rejected writes', needs: 'backend' },
 };
 
-/** Returns `undefined` until we know. */
+/**
+ * Checks whether the console is connected to the store that a page needs. Returns `undefined` until
+ * the first request has finished.
+ */
 function applies(page: Page): boolean | undefined {
   const { needs } = PAGE_INFO[page];
   if (!needs) return true;
@@ -32,7 +35,7 @@ function applies(page: Page): boolean | undefined {
   return survey.value?.connected.includes(needs) ?? (failure.value ? true : undefined);
 }
 
-/** A link to a page that doesn't apply shows the overview. */
+/** The page to show. If the URL names a page that isn't available, this is the overview. */
 export const currentPage = computed(
   (): Page => (applies(route.value.page) === false ? 'overview' : route.value.page),
 );

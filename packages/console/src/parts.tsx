@@ -19,8 +19,8 @@ export function HolderTtl(props: {
 }): JSX.Element {
   const { name, lockRequest } = props;
   const longestMs = useRef(1);
-  const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
-  const remainingMs = answer?.holders.find(
+  const { response } = usePolling((stop) => read('queue', { name }, stop), [name]);
+  const remainingMs = response?.holders.find(
     ({ session }) => session === lockRequest.session,
   )?.ttlLeftMs;
   if (remainingMs === undefined) return <span class="faint">…</span>;
@@ -59,7 +59,7 @@ export function State({ of }: { readonly of: string }): JSX.Element {
   return <span class={`badge ${TONES[of] ?? ''}`}>{labelState(of)}</span>;
 }
 
-/** `in 3 h`, `5 min ago`. */
+/** Shows a time relative to now, such as `in 3 h` or `5 min ago`. */
 export function Moment({ ms }: { readonly ms: number | undefined }): JSX.Element {
   if (ms === undefined) return <span class="faint">never</span>;
   const inMs = ms - now.value;
@@ -73,8 +73,9 @@ export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
 }
 
 /**
- * As of the time at which the lock request was read, because it may have ended since. Without the time at which it began to hold,
- * its arrival gives the longest possible time.
+ * Shows how long a lock had been held at `atMs`, when it was last read. It doesn't count up to the
+ * present, because the lock may have been released since. If we don't know when the lock was
+ * granted, it counts from when it was requested, and shows that as an upper bound.
  */
 export function HeldFor({
   lockRequest,
@@ -102,7 +103,8 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
       await navigator.clipboard.writeText(text);
       label.value = 'Copied';
     } catch {
-      // Browsers allow the clipboard only on pages from HTTPS or localhost. Select the text instead.
+      // Browsers only allow clipboard access over HTTPS or on localhost, so select the text
+      // instead.
       getSelection()?.selectAllChildren(code.current!);
       label.value = 'Press Ctrl-C';
     }
@@ -120,7 +122,10 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
   );
 }
 
-/** `command` may have several words. A console inside an application does not know the URL of its backend. */
+/**
+ * Builds a `holdfast` shell command, such as `lock who`. A console that's mounted in an application
+ * doesn't know its backend's URL, so the command then uses `$HOLDFAST_URL`.
+ */
 export function holdfast(command: string, ...words: readonly string[]): string {
   const url = about.value?.url;
   return [
@@ -132,12 +137,12 @@ export function holdfast(command: string, ...words: readonly string[]): string {
   ].join(' ');
 }
 
-/** The command-line words for a lock's name, which may look like a flag. */
+/** Turns a lock name into command-line arguments, adding `--` if the name looks like a flag. */
 export function asArgument(name: string): string[] {
   return name.startsWith('-') ? ['--', name] : [name];
 }
 
-/** The search field, which `/` focuses. */
+/** The search field. Pressing `/` moves the focus to it. */
 export function Search(props: {
   readonly label: string;
   readonly value?: string;
@@ -158,23 +163,26 @@ export interface Column<T> {
   readonly title: string;
   readonly cell: (row: T) => ComponentChildren;
   readonly width?: string;
-  /** Left out on narrow screens. */
+  /** Whether to hide this column on narrow screens. */
   readonly isWide?: boolean;
 }
 
-/** As in the style sheet. On a narrow screen the first column has two lines of its own. */
+/**
+ * These heights must match tables.css. Rows are taller on a narrow screen, where the first column
+ * gets up to two lines of its own.
+ */
 const ROW_HEIGHT = { wide: 38, narrow: 68 };
-/** Rows drawn above and below the visible ones, so that scrolling shows no gap. */
+/** How many rows to render above and below the visible ones, so that scrolling shows no gap. */
 const EXTRA_ROWS = 6;
 
-/** A table that draws only its visible rows, so that its length costs nothing. */
+/** A table that only renders its visible rows, so that it stays fast with thousands of them. */
 export function Table<T>(props: {
   readonly columns: readonly Column<T>[];
   readonly rows: readonly T[];
   readonly id: (row: T) => string;
   readonly open?: (row: T) => string;
   readonly empty: ComponentChildren;
-  /** Cuts off no text. The rows then differ in height, so all of them are drawn. */
+  /** Wraps long text instead of truncating it. Row heights then vary, so every row is rendered. */
   readonly wraps?: boolean;
 }): JSX.Element {
   const { rows, id, open } = props;
@@ -191,7 +199,7 @@ export function Table<T>(props: {
     return () => watcher.disconnect();
   }, []);
   const room = props.wraps ? rows.length : Math.ceil(height.value / rowHeight) + 2 * EXTRA_ROWS;
-  // The table may have become shorter than the part that was scrolled past.
+  // If rows were removed, the scroll position may now be past the end of the table.
   const from = Math.max(
     0,
     Math.min(Math.floor(top.value / rowHeight) - EXTRA_ROWS, rows.length - room),
@@ -237,7 +245,10 @@ export function Table<T>(props: {
   );
 }
 
-/** Lists what couldn't be read. A gap that quotes an error message may already end in a period. */
+/**
+ * Joins the descriptions of what couldn't be read into one sentence. A description that quotes an
+ * error message may already end in a period.
+ */
 export function describeGaps(gaps: readonly string[]): string {
   return `${gaps.map((gap) => gap.replace(/\.$/, '')).join('; ')}.`;
 }

@@ -22,7 +22,7 @@ export interface Route {
   readonly page: Page;
   /** What the page is about, such as a lock's name or a job's ID. It's empty for lists. */
   readonly subject: string;
-  /** What else selects the view, such as the filters of a list. */
+  /** Any other parameters of the view, such as a list's filters. */
   readonly query?: Query | undefined;
 }
 

@@ -1,3 +1,4 @@
+/** Tests the console's helpers for routes, streamed responses, and shell commands. */
 import { expect, test } from 'vitest';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
@@ -11,13 +12,13 @@ test('a route survives formatting and parsing, whatever its names contain', () =
   }
 });
 
-test('an unknown or malformed address is still a route', () => {
+test('parseRoute returns a usable route for an unknown or malformed URL', () => {
   expect(parseRoute('')).toEqual({ page: 'overview', subject: '' });
   expect(parseRoute('#/nowhere/x')).toMatchObject({ page: 'overview' });
   expect(parseRoute('#/queue/100%')).toMatchObject({ page: 'queue', subject: '100%' });
 });
 
-test('lines of a stream are complete, wherever the chunks end', async () => {
+test('readLines yields only complete lines, wherever the stream is split into chunks', async () => {
   const bytes = utf8('{"a":"é"}\n\n{"b":2}\n{"rest"');
   for (let cut = 0; cut <= bytes.length; cut++) {
     const body = new ReadableStream<Uint8Array>({
@@ -33,7 +34,7 @@ test('lines of a stream are complete, wherever the chunks end', async () => {
   }
 });
 
-test('a quoted word contains no control character, which a terminal would execute', () => {
+test('quoteForShell escapes quotes and control characters', () => {
   expect(quoteForShell('orders/42')).toBe('orders/42');
   expect(quoteForShell("it's")).toBe(`'it'\\''s'`);
   expect(quoteForShell("a\x03b\n'\\\u0085")).toBe(`$'a\\x03b\\x0a\\'\\\\\\xc2\\x85'`);

@@ -6,11 +6,11 @@ import { about, read } from './api.ts';
 import { now } from './clock.ts';
 import { repeatUntilAborted } from './timers.ts';
 
-/** A survey that is so late no longer counts as the present. */
+/** If the next survey is overdue by this much, the console stops saying that it's live. */
 const LATE_MS = 5_000;
 
 export const survey = signal<(Overview & { readonly receivedMs: number }) | undefined>(undefined);
-/** When the backend was read, by the clock of the browser. */
+/** When the latest survey was taken, according to the browser's clock. */
 export const surveyedMs = computed(() =>
   survey.value ? survey.value.receivedMs - survey.value.ageMs : 0,
 );
@@ -26,11 +26,11 @@ export function pollSurvey(hasQueues: boolean, stop: AbortSignal): Promise<void>
   const poll = async (): Promise<void> => {
     if (!about.peek()) about.value = await read('about', {}, stop);
     while (true) {
-      const answer = await read('overview', hasQueues ? { queues: '' } : {}, stop);
+      const response = await read('overview', hasQueues ? { queues: '' } : {}, stop);
       stop.throwIfAborted();
-      survey.value = { ...answer, receivedMs: Date.now() };
+      survey.value = { ...response, receivedMs: Date.now() };
       failure.value = undefined;
-      await new Promise((resolve) => setTimeout(resolve, answer.nextInMs));
+      await new Promise((resolve) => setTimeout(resolve, response.nextInMs));
     }
   };
   return repeatUntilAborted(stop, poll, {

@@ -1,3 +1,4 @@
+/** Tests how the timeline works out and draws the periods when each holder had a lock. */
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { LockRequest } from '../../holdfast/src/backend/contract.ts';
@@ -50,7 +51,7 @@ test('a session that acquires the lock again begins another tenure', () => {
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to 150', '7 ann 300 to 350']);
 });
 
-test('an unknown beginning stays unknown when the same holder is seen again', () => {
+test("a tenure's unknown start time stays unknown when its holder is seen again", () => {
   const tenures = new Tenures();
   tenures.observe([request('ann', 5)], undefined);
   tenures.observe([request('ann', 5)], 150);
@@ -69,7 +70,7 @@ test("readers can overlap, so a new reader doesn't imply that an earlier one had
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to before 400', '6 bob 300 to now']);
 });
 
-test('an unknown end lies before the first known time of a later holder', () => {
+test('a tenure whose end is unknown is drawn up to the next known start of a tenure', () => {
   const tenures = new Tenures();
   for (const token of [5, 7]) tenures.observe([request('ann', token)], undefined);
   tenures.observe([request('bob', 9, { heldSinceMs: 300 })], undefined);
@@ -80,7 +81,7 @@ test('an unknown end lies before the first known time of a later holder', () => 
   ]);
 });
 
-test('no bar overlaps an exclusive one, whatever the clocks say', async () => {
+test("no timeline bar overlaps an exclusive holder's bar, even with inconsistent timestamps", async () => {
   const time = fc.option(fc.nat(120), { nil: undefined });
   const holds = fc.array(fc.tuple(fc.constantFrom('exclusive', 'shared'), time, time));
   await fc.assert(

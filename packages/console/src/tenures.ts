@@ -14,11 +14,11 @@ import type { Token } from '../../holdfast/src/model/token.ts';
 export interface Tenure {
   readonly token: Token;
   readonly holder: string;
-  /** When it joined the queue. */
+  /** When the holder joined the lock's queue. */
   readonly sinceMs: number | undefined;
-  /** When it became the holder. */
+  /** When the holder got the lock. */
   readonly heldSinceMs: number | undefined;
-  /** No other lock request can hold at the same time. */
+  /** Whether the holder had the lock to itself, rather than sharing it. */
   readonly exclusive: boolean;
   readonly ended: boolean;
   readonly endedMs: number | undefined;
@@ -29,12 +29,15 @@ const TENURES_MAX = 500;
 export class Tenures {
   readonly #tenures = new Map<Token, Tenure>();
 
-  /** Oldest first. */
+  /** The recorded tenures, oldest first. */
   get all(): readonly Tenure[] {
     return [...this.#tenures.values()];
   }
 
-  /** `atMs` is undefined if the console did not see the change happen. */
+  /**
+   * Records who holds the lock now. `atMs` is when the holders changed, or `undefined` if the
+   * console didn't see that happen.
+   */
   observe(holders: readonly LockRequest[], atMs: number | undefined): void {
     const tenures = this.#tenures;
     for (const lockRequest of holders) {
@@ -60,17 +63,20 @@ export class Tenures {
   }
 }
 
-/** A tenure as a stretch of time. */
+/** The time range that the timeline draws for one tenure. */
 export interface Bar {
   readonly tenure: Tenure;
-  /** Minus infinity if no earlier time is known. */
+  /** The earliest time that the tenure could have started, or `-Infinity` if there's no bound. */
   readonly fromMs: number;
   readonly toMs: number;
   /** Whether the tenure may have started after `fromMs` or finished before `toMs`. */
   readonly estimated: boolean;
 }
 
-/** Where the beginning or end of a tenure is unknown, its bar is as long as the tenure can have been. */
+/**
+ * Turns tenures into bars. If a tenure's start or end is unknown, its bar covers the longest time
+ * that the tenure could have lasted.
+ */
 export function bars(tenures: readonly Tenure[], nowMs: number): Bar[] {
   const latest = latestEnds(tenures, nowMs);
   let lastMs = Number.NEGATIVE_INFINITY;
@@ -88,7 +94,10 @@ export function bars(tenures: readonly Tenure[], nowMs: number): Bar[] {
   });
 }
 
-/** The latest possible end of each tenure. An exclusive one ended before the next exclusive one began. */
+/**
+ * Returns the latest time that each tenure could have ended. An exclusive tenure must have ended
+ * before the next exclusive one began.
+ */
 function latestEnds(tenures: readonly Tenure[], nowMs: number): number[] {
   let nextMs = nowMs;
   const ends = tenures.toReversed().map(({ exclusive, ended, heldSinceMs, endedMs }) => {
@@ -99,16 +108,19 @@ function latestEnds(tenures: readonly Tenure[], nowMs: number): number[] {
   return ends.reverse();
 }
 
-/** In percent of the width. */
+/** The edges of a bar, as percentages of the timeline's width. */
 export interface Extent {
   readonly left: number;
   readonly right: number;
 }
 
-/** Keeps a short tenure visible, where there is room. */
+/** A bar's minimum width in percent, so that a short tenure is still visible if there's room. */
 const WIDTH_MIN = 0.3;
 
-/** Clocks differ and times may be unknown, but the order of holders is certain. So no bar overlaps an exclusive one. */
+/**
+ * Positions the bars so that none overlaps an exclusive holder's bar. Timestamps can be skewed or
+ * missing, but the order of the holders is certain, so we trim the bars to fit that order.
+ */
 export function layOut(all: readonly Bar[], at: (ms: number) => number): Extent[] {
   const next = { any: 100, exclusive: 100 };
   const extents = all.toReversed().map(({ tenure: { exclusive }, fromMs, toMs }) => {

@@ -1,13 +1,13 @@
 /** Helpers for throttling calls, and for polling until a signal aborts. */
 import { HoldfastError } from '../../holdfast/src/model/errors.ts';
 
-/** The least time between two redraws. */
+/** The minimum time between two redraws. */
 const REDRAW_MS = 100;
-/** Before the next attempt. */
+/** The default delay between attempts. */
 const PAUSE_MS = 1_000;
 
 export interface Throttled {
-  /** Makes one call soon, however often this is called until then. */
+  /** Schedules the throttled call, unless one is already scheduled. */
   schedule(): void;
   cancel(): void;
 }
@@ -27,11 +27,11 @@ export function throttle(call: () => void): Throttled {
 
 export interface RepeatOptions {
   readonly onError?: (error: HoldfastError) => void;
-  /** Between two attempts. */
+  /** How long to wait between attempts. */
   readonly pauseMs?: number;
 }
 
-/** Repeats `attempt` until `stop` aborts or the server refuses it for lack of permission. */
+/** Repeats `attempt` until `stop` aborts, or until the server denies access. */
 export async function repeatUntilAborted(
   stop: AbortSignal,
   attempt: () => Promise<void>,
@@ -50,7 +50,7 @@ export async function repeatUntilAborted(
   }
 }
 
-/** The same request of the same user would be refused again. */
+/** Retrying doesn't help if the user isn't logged in or doesn't have permission. */
 function isPermanent({ code }: HoldfastError): boolean {
   return code === 'permission-denied' || code === 'unauthenticated';
 }

@@ -1,4 +1,6 @@
-/** Finds where fencing tokens differ. A lock's tokens are long, and often differ only at the end. */
+/**
+ * Finds where fencing tokens differ. A lock's tokens are long, and often differ only at the end.
+ */
 
 /** Matches the digits of a token that follows the word "token", or that makes up a whole string. */
 export const TOKEN_PATTERN = /((?<=token )\d+|^\d+$)/g;

@@ -1,7 +1,9 @@
-/** The console's own width, which is less than the window's if something else is shown next to it. */
+/**
+ * The console's own width, which is less than the window's if something else is shown next to it.
+ */
 import { computed, signal } from '@preact/signals';
 
-/** Matches the container queries in the style sheets. */
+/** The widest console, in pixels, that gets the narrow layout. It must match the style sheets. */
 const NARROW_MAX = 860;
 
 export const width = signal(innerWidth);

@@ -15,7 +15,7 @@ import { CONSOLE_HEADER } from '../../holdfast/src/operator/console/protocol.ts'
 const OWN = { [CONSOLE_HEADER]: '1' };
 const MOUNT = { path: '/ops', authorize: () => true };
 
-/** Unlike `fetch`, it can send any header. */
+/** Sends a request with `node:http`, because `fetch` doesn't let us set every header. */
 async function send(url: string, method = 'GET', headers: Record<string, string> = OWN) {
   const [response] = await once(request(url, { method, headers, agent: false }).end(), 'response');
   return { status: response.statusCode, body: await text(response) };
@@ -25,7 +25,7 @@ async function stateOf(locks: LockClient): Promise<string> {
   return (await locks.inspect('secret')).holder ? 'held' : 'free';
 }
 
-/** The query of an action that breaks the application's lock. */
+/** Builds the query string for the action that breaks the application's lock. */
 async function breakOf(locks: LockClient): Promise<string> {
   const { token } = (await locks.inspect('secret')).holder!;
   const { namespace } = locks.context;
@@ -49,18 +49,18 @@ async function standalone(allowActions: ConsoleOptions['allowActions'], namespac
 
 test.each([
   ['a form or an image', {}],
-  ['a script of another site', { ...OWN, origin: 'http://evil.example' }],
+  ['a script on another site', { ...OWN, origin: 'http://evil.example' }],
   ['a page on another port', { ...OWN, 'sec-fetch-site': 'same-site' }],
   [
-    'a rebound name',
+    'a DNS rebinding attack',
     { ...OWN, host: 'localhost.evil.example', origin: 'http://localhost.evil.example' },
   ],
-])('%s neither reads nor acts', async (_, headers) => {
+])("%s can't read the console's data or break a lock", async (_, headers) => {
   const { locks, api } = await standalone(true);
   expect((await send(`${api}=overview`, 'GET', headers)).status).toBe(403);
   expect((await send(`${api}=${await breakOf(locks)}`, 'POST', headers)).status).toBe(403);
   expect(await stateOf(locks)).toBe('held');
-  // Control: the console's own page does both.
+  // As a control, the console's own page can both read the lock and break it.
   expect((await send(`${api}=overview`)).body).toContain('secret');
   await send(`${api}=${await breakOf(locks)}`, 'POST');
   expect(await stateOf(locks)).toBe('free');
@@ -75,7 +75,7 @@ async function mounted() {
   return { locks, api: `http://${await listenAt(server)}/ops?api` };
 }
 
-test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither read nor act', async () => {
+test('the console rejects other origins over plain HTTP, where browsers omit Sec-Fetch-Site', async () => {
   const { locks, api } = await mounted();
   const from = (origin: string) => ({ ...OWN, host: 'app.test', origin });
   for (const origin of ['http://app.test:8080', 'http://evil.test', 'null']) {
@@ -85,14 +85,14 @@ test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither
   expect(await stateOf(locks)).toBe('held');
   await send(`${api}=${await breakOf(locks)}`, 'POST', from('http://app.test'));
   expect(await stateOf(locks)).toBe('free');
-  // A proxy may rewrite the host, which doesn't matter when the browser vouches for the page.
+  // A proxy may rewrite the `Host` header, so the console trusts `Sec-Fetch-Site` when it's there.
   const proxied = { ...from('https://shop.example'), 'sec-fetch-site': 'same-origin' };
   expect((await send(`${api}=overview`, 'GET', proxied)).status).toBe(200);
 });
 
 test('the console shortens long values', async () => {
   const { locks, api } = await mounted();
-  // JSON needs six characters for each of these.
+  // Each of these control characters takes six characters in JSON.
   const value = '\u0001'.repeat(20_000);
   await locks.election('poller').campaign({ value });
   const { name } = (await locks.backend.queues({ prefix: '', limit: 100 })).items.find(
@@ -110,7 +110,7 @@ test('the console shortens long values', async () => {
   }
 });
 
-test('a console without actions changes nothing, and survives bad requests', async () => {
+test('a read-only console rejects actions and malformed requests without changing anything', async () => {
   const { locks, api } = await standalone(false);
   const open = vi.spyOn(locks.backend, 'open');
   for (const action of ['run', 'pause', 'resume', 'retry-job', 'break']) {
@@ -126,13 +126,13 @@ test('a console without actions changes nothing, and survives bad requests', asy
   expect(open).not.toHaveBeenCalled();
 });
 
-test('only an answer of true allows an action', async () => {
-  for (const [answer, status] of [
+test('an action is only allowed if the allowActions callback returns exactly true', async () => {
+  for (const [result, status] of [
     [false, 403],
     ['no', 403],
     [true, 200],
   ]) {
-    const { locks, api } = await standalone(async () => answer as boolean);
+    const { locks, api } = await standalone(async () => result as boolean);
     expect((await send(`${api}=${await breakOf(locks)}`, 'POST')).status).toBe(status);
   }
 });
@@ -147,7 +147,7 @@ test('a console neither shows nor breaks a lock outside of its namespace', async
     expect((await send(`${api}=${route}&${query}`, method)).status).toBe(404);
 });
 
-test('viewers share a survey', async () => {
+test('simultaneous overview requests share one read of the lock queues', async () => {
   const { locks, api } = await standalone(false);
   const queues = vi.spyOn(locks.backend, 'queues');
   await Promise.all(
@@ -158,7 +158,7 @@ test('viewers share a survey', async () => {
   expect(queues).toHaveBeenCalledOnce();
 });
 
-test('the backend stops following holders when the browser leaves', async () => {
+test("the console stops watching a lock's holders when the browser disconnects", async () => {
   const { locks, api } = await standalone(false);
   const follow = vi.spyOn(locks.backend, 'followHolders');
   const { body } = await fetch(`${api}=holders&name=secret`, { headers: OWN });

@@ -35,7 +35,7 @@ import { findStores } from '../../holdfast/src/operator/stores.ts';
 const FLAGS = ['--no-sandbox'];
 const WAIT_MS = 20_000;
 
-/** Scripts for the browser. */
+/** These expressions run in the browser. They measure the page's brightness and its overflow. */
 const BRIGHTNESS = `getComputedStyle(document.documentElement).backgroundColor
   .match(/\\d+/g).reduce((sum, part) => sum + Number(part), 0)`;
 const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
@@ -54,7 +54,7 @@ interface Site {
 /** Serves the console and the simulator for a new backend, the way `holdfast console` does. */
 async function startSite(port = 0): Promise<Site> {
   const backend = openMemoryBackend();
-  // A slow machine may need more than the time limit of a survey to list 20,000 locks.
+  // Turn off timeouts, because a slow machine may not list 20,000 locks before a survey times out.
   const client = await connect(backend, { clock: clockWithoutTimeouts });
   const about = { isCommand: true, url: BACKEND_URL };
   const server = loopbackServer(
@@ -75,7 +75,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   let locks: LockClient;
   /** The errors that the browser logged. */
   let errors: string[];
-  /** Those that a test expects. Some are only logged while the page closes. */
+  /**
+   * Matches the browser errors that the current test expects. Some only appear as the page closes.
+   */
   let expectedErrors: RegExp | undefined;
 
   beforeAll(lockNetwork, NETWORK_LOCK_MS);
@@ -124,7 +126,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       );
   }
 
-  test('shows first steps without locks, and a lock as soon as there is one', async () => {
+  test('shows how to get started until a lock is acquired, and then lists that lock', async () => {
     const page = await open();
     await page.getByText('No locks are held right now').waitFor();
     await page.getByText(`holdfast run --url ${BACKEND_URL} orders/42`).waitFor();
@@ -187,8 +189,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     const next = await locks.acquire('printer');
     await page.locator('.tenure.past').waitFor();
     expect(await page.locator('.rejection').count()).toBe(0);
-    const refused = { guard: 'file', resource: 'pages', holder: 'api-7' };
-    locks.reportRejection({ ...refused, token: late.token, mark: next.token });
+    const rejection = { guard: 'file', resource: 'pages', holder: 'api-7' };
+    locks.reportRejection({ ...rejection, token: late.token, mark: next.token });
     const title = page.locator('.rejection title');
     await title.waitFor({ state: 'attached' });
     const told = `api-7 lost the lock, and .* later it tried to write to file pages. Its token ${late.token} is older than token ${next.token}, so it was rejected`;
@@ -245,7 +247,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     },
   );
 
-  test('breaks the hold that the user saw, with a reason, and never its successor', async () => {
+  test('only takes a lock from the holder that the user saw, and tells that holder why', async () => {
     const first = await locks.acquire('printer');
     const page = await open('#/queue/printer');
     const confirm = async (outcome: string): Promise<void> => {
@@ -263,7 +265,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await expect.poll(() => signal.reason?.message, { timeout: WAIT_MS }).toContain('paper jam');
   });
 
-  test('names with HTML are shown as text', async () => {
+  test('escapes HTML in lock names', async () => {
     const name = '<img src=x onerror=alert(1)>"\'&';
     await locks.acquire(name);
     const page = await open('#/locks');
@@ -272,7 +274,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.locator('main img').count()).toBe(0);
   });
 
-  test('ten thousand locks show as about thirty rows, and / finds one', async () => {
+  test('only renders the visible rows of 10,000 locks, and can still search all of them', async () => {
     await acquireMany('seats', 10_000);
     const page = await open('#/locks');
     await page.getByText('10,000 shown').waitFor();
@@ -285,7 +287,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('a.row', { hasText: 'seats/4711' }).waitFor();
   });
 
-  test('says when there are more locks than it lists, and still shows each on its page', async () => {
+  test('says when the list of locks is cut short, and still has a page for an unlisted lock', async () => {
     await acquireMany('a', 21_100);
     await locks.acquire('z');
     const other = await connect(site.backend, { holder: 'api-8' });
@@ -367,7 +369,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   describe('the simulator', () => {
-    test('without motion, a run plays as one still picture for each sentence', async () => {
+    test('shows one still picture per caption if the reader prefers reduced motion', async () => {
       const page = await open('simulator/', { reducedMotion: 'reduce' });
       await page.locator('.sentence', { hasText: 'accepts it' }).waitFor();
       const pictures = await page.evaluate<number>(`new Promise((resolve) => {
@@ -383,7 +385,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('button', { name: 'holds the lock, paused' }).waitFor();
     });
 
-    test('one button pauses the holder for long enough that its write is stale', async () => {
+    test('"Pause the holder" pauses it for long enough that its write is rejected', async () => {
       const page = await open('simulator/#/run?scenario=algorithms&at=0');
       await page.getByRole('button', { name: 'Pause the holder' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();
@@ -438,7 +440,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await readFinished(other)).toBe(shown);
     });
 
-    test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
+    test('clicking a member injects the selected fault, and clicking again heals a cut or a crash', async () => {
       const page = await open('simulator/#/run?scenario=algorithms&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();
@@ -455,7 +457,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await robots.getByRole('button', { name: 'B: cut off' }).waitFor();
     });
 
-    test('a CDN with stale caches is called broken, and shows them instead of a guard', async () => {
+    test('marks a CDN run as broken when caches stay stale, and draws those caches', async () => {
       const page = await open('simulator/#/run?scenario=cdn&at=1000');
       await page.getByText('Verdict for this run: OK').waitFor();
       await page.getByLabel('Variant').selectOption('Two purges, caches apply every one');
@@ -493,7 +495,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
       const page = await open('simulator/#/compare?algorithm=Lamport', phone);
       await page.getByRole('img', { name: '36 members: 105 messages' }).waitFor();
-      // A crashed coordinator takes the lock with it, as in a run that the reader breaks.
+      // If the central coordinator crashes, nobody can get the lock, so the table has to say
+      // "stuck."
       await page
         .locator('tr', { hasText: 'Central coordinator' })
         .first()
@@ -538,7 +541,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.acquire('printer');
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();
-    // The error of a request depends on how far it had come when the server closed.
+    // Which error a request gets depends on how far along it was when the server closed.
     expectedErrors = /ERR_(CONNECTION_(REFUSED|RESET)|EMPTY_RESPONSE|INCOMPLETE)/;
   });
 });

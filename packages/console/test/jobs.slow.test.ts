@@ -1,4 +1,7 @@
-/** Tests the console's pages for jobs, effects, and database schedules in a real browser, with real workers. */
+/**
+ * Tests the console's pages for jobs, effects, and database schedules in a real browser, with real
+ * workers.
+ */
 
 import pg from 'pg';
 import { type Browser, chromium } from 'playwright-core';
@@ -221,7 +224,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     );
   });
 
-  test('shows that a job has given up while its onFailure is pending, and only offers to skip that', async () => {
+  test('only offers to skip onFailure for a job that has given up but whose onFailure is pending', async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const exports = holdfast.defineJob('export', () => fail('no paper'), {
       retries: 0,
@@ -253,7 +256,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await texts('h1 .badge').toEqual(['Cancelled']);
   });
 
-  test('warns about a job whose onFailure never committed, but not about one whose did', async () => {
+  test('only warns about an onFailure handler if it never committed', async () => {
     const { holdfast, page, visit, texts } = await start();
     const exports = holdfast.defineJob('export', () => fail('no paper'), {
       retries: 0,
@@ -504,7 +507,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: false }]);
   });
 
-  test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
+  test('links a blocked ordering key to the job that blocks it, and asks before freeing the key', async () => {
     const { holdfast, page, click, texts } = await start();
     const sync = holdfast.defineJob(
       'sync',

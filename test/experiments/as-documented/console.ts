@@ -36,10 +36,12 @@ import { listPages, startBusyShop, timePage } from './console/million.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';
 
 const NAMED_MS_MAX = 10_000;
-/** Longer than it takes to find a deadlock or a hot lock. */
+/**
+ * How long to watch for false alarms. It's longer than detecting a deadlock or a hot lock takes.
+ */
 const HEALTHY_MS = 7_000;
 const LOAD_MS_MAX = 1_000;
-/** Each with an element that shows that its data has come. */
+/** The route of each view, and a selector that only matches once the view's data has loaded. */
 const VIEWS = {
   overview: '.cycle',
   locks: 'a.row .deadlocked',
@@ -62,7 +64,10 @@ interface Trial extends Context {
   readonly part: string;
   readonly control: Record<string, boolean>;
   check(what: string, value: number, isGood: boolean): void;
-  /** Like `check`, for a speed that depends on the machine. */
+  /**
+   * Like `check`, but for a speed target. Missing it doesn't fail the proof, because speed depends
+   * on the machine.
+   */
   checkTarget(what: string, value: number, isGood: boolean): void;
 }
 
@@ -80,14 +85,14 @@ export const experiment: Experiment = {
   needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
-    // Express always runs, so that there is a control.
+    // Always include the Express part, so that every run has a control.
     const parts = PARTS.filter(([part]) => !only || `express,${only}`.split(',').includes(part));
     const page = await openBrowser(context);
     const results: Record<string, number> = {};
     const control: Record<string, boolean> = {};
     let ok = true;
     let meetsTargets = true;
-    for (const [part, backend, work] of parts) {
+    for (const [part, backend, runPart] of parts) {
       const check: Trial['check'] = (what, value, isGood) => {
         results[`${part}: ${what}`] = value;
         ok &&= isGood;
@@ -102,7 +107,7 @@ export const experiment: Experiment = {
         .removeAllListeners('pageerror')
         .on('pageerror', ({ message }) => check(message, 1, false));
       await withBackend(context, backend, async ({ url }, inner) => {
-        await work({ ...inner, page, url, part, control, check, checkTarget });
+        await runPart({ ...inner, page, url, part, control, check, checkTarget });
         await page.goto('about:blank');
       });
     }
@@ -208,7 +213,10 @@ async function click(page: Page, ...names: readonly (string | RegExp)[]): Promis
   }
 }
 
-/** Goes through the views of the incident, and cancels and retries a job on the way. */
+/**
+ * Checks the accessibility of each view of the billing incident, and cancels and retries a job
+ * along the way.
+ */
 async function inspectIncident(trial: Trial): Promise<void> {
   const { page, check, log } = trial;
   const faults: string[] = [];
@@ -329,7 +337,7 @@ async function attackMounted(trial: Trial): Promise<void> {
   const isChanged = (await readState(locks)) !== before;
   check('changes by a read-only console', Number(isChanged), !isChanged);
 
-  // This console has no database, and says so only after it has parsed the body.
+  // This console has no database, so it responds with 404, but only if it could parse the body.
   const { status } = await fetch(`${origin}/admin/control?api=resolve-effect&decision=response`, {
     method: 'POST',
     headers: { [CONSOLE_HEADER]: '1', cookie: LOGIN },

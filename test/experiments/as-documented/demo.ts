@@ -1,9 +1,11 @@
 /**
- * Tries the demo the way a visitor would. It clones the last commit, runs `npm start` as an unprivileged user who has nothing but
- * Node.js on the path, and clicks through all four stories in Chromium. Then it kills the demo's processes, and the page must say so.
+ * Tries the demo the way a visitor would. It clones the last commit, runs `npm start` as an
+ * unprivileged user who has nothing but Node.js on the path, and clicks through all four stories in
+ * Chromium. Then it kills the demo's processes, and the page must say so.
  *
- * Before the stories, it deletes everything in the clone, which is worse than what `npm test` or `npm run site` does to it. The control
- * is the first story without fencing, which must sell the seat twice. `--screenshots FOLDER` saves what the visitor sees.
+ * Before the stories, it deletes everything in the clone, which is worse than what `npm test` or
+ * `npm run site` does to it. The control is the first story without fencing, which must sell the
+ * seat twice. `--screenshots FOLDER` saves what the visitor sees.
  */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
@@ -107,7 +109,7 @@ function prepareVisitor({ scratch, cleanup }: Context) {
   return { clone, temp, npmStart };
 }
 
-/** Returns the story that has the button, once it has started. */
+/** Clicks a story's button, waits for the story to start, and returns its section of the panel. */
 async function press(page: Page, name: string): Promise<Locator> {
   const button = page.getByRole('button', { name });
   const story = page.locator('.demo-story', { has: button });
@@ -179,7 +181,9 @@ async function openSimulator({ page, demo }: Visit): Promise<void> {
   await page.evaluate(axe.source);
 }
 
-/** Throws unless the page reports each death. */
+/**
+ * Kills a worker, the database, and finally the demo. Throws unless the page reports each of them.
+ */
 async function killProcesses({ page, demo, inspect }: Visit): Promise<void> {
   const alert = (hasText: string) => page.getByRole('alert').filter({ hasText });
   const { database, workers } = await demo.readState();

@@ -1,4 +1,7 @@
-/** Recommends what to use for a system that the reader describes, as `holdfast simulator advise` does. */
+/**
+ * Recommends what to use for a system that the reader describes, as `holdfast simulator advise`
+ * does.
+ */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -38,7 +41,7 @@ const LIARS: Limits = [0, 64];
 
 const advice = signal<Advice | undefined>(undefined);
 
-/** What is missing in the address becomes the usual, and a number beyond a limit becomes the limit. */
+/** Reads the form's values from the URL. Missing values get defaults, and numbers are clamped. */
 function parseSituation(query: URLSearchParams): Situation {
   const number = (name: 'members' | 'delayMs' | 'liars', [least, most]: Limits): number => {
     const value = Number(query.get(name) || Number.NaN);

@@ -1,4 +1,6 @@
-/** The CDN's picture: every cache as one cell, grouped by region and colored by whether it's stale. */
+/**
+ * The CDN's picture: every cache as one cell, grouped by region and colored by whether it's stale.
+ */
 import type { JSX } from 'preact';
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 import {

@@ -79,7 +79,7 @@ const MOST = Math.max(...LOCKS.map((lock) => messagesOf(lock, SIZE_MAX)));
 const y = (messages: number): number =>
   HEIGHT - EDGE - (Math.log(messages) / Math.log(MOST)) * (HEIGHT - EDGE - 10);
 
-/** Names each curve at its end, or below the name before it. */
+/** Labels each curve at its right end, and moves a label down if it would overlap another. */
 function drawLabels(): JSX.Element[] {
   const ends = LOCKS.map((lock) => ({ name: lock.name, end: y(messagesOf(lock, SIZE_MAX)) }));
   const left = x(SIZE_MAX);

@@ -2,10 +2,13 @@
 import type { KnownAlgorithm } from '../../../simulator/src/catalog.ts';
 import type { Load } from '../../../simulator/src/theory/costs.ts';
 
-/** The numbers of members. */
+/** The group sizes to compare. */
 export const SIZES = [4, 9, 16, 25, 36];
 
-/** An idle token ring sends messages without end, so it has a cost only while all members ask. */
+/**
+ * Picks the load to measure an algorithm under. An idle token ring never stops sending messages, so
+ * its cost per lock is only meaningful when every member wants the lock.
+ */
 export function loadOf({ costs }: KnownAlgorithm): Load {
   return costs.light ? 'light' : 'saturated';
 }

@@ -8,10 +8,10 @@ import { change, nowMs, recording, scene, spanMs, state } from './playback.ts';
 import { useSize } from './use-size.ts';
 import { formatMember } from './words.ts';
 
-/** Where the current time sits in the window, except near the start and end of the run. */
+/** How far across the diagram the current time is drawn, except near the run's start and end. */
 const PRESENT = 0.7;
 
-/** Draws again after each change of what is shown. */
+/** Redraws the canvas whenever the run or the view changes. */
 function useDrawing(
   canvas: RefObject<HTMLCanvasElement | null>,
   { members, rowHeight }: Pick<View, 'members' | 'rowHeight'>,

@@ -1,4 +1,7 @@
-/** Draws a part of a run as a space-time diagram: time from left to right, a row for each member, and the resource below. */
+/**
+ * Draws a part of a run as a space-time diagram: time from left to right, a row for each member,
+ * and the resource below.
+ */
 import type { Colors } from './colors.ts';
 import type { Picture } from './picture.ts';
 import { formatMs, formatToken, roundUpMs } from './words.ts';
@@ -8,7 +11,7 @@ export interface View {
   readonly members: number;
   readonly fromMs: number;
   readonly toMs: number;
-  /** What comes later is drawn faintly. */
+  /** The current playback time. Later events are drawn faintly. */
   readonly atMs: number;
   readonly width: number;
   readonly rowHeight: number;
@@ -22,7 +25,10 @@ const FUTURE = 0.35;
 const FONT = '11px system-ui, sans-serif';
 const LINE_HEIGHT = 14;
 const TEXT_GAP = 10;
-/** With more messages in view, their names would cover the diagram. */
+/**
+ * Messages are only labeled if at most this many are in view, so that labels don't hide the
+ * diagram.
+ */
 const NAMED_MESSAGES_MAX = 40;
 
 /** The height of everything below the members' rows. */
@@ -39,7 +45,10 @@ interface Canvas extends View {
   readonly bottom: number;
   /** The upper edge of the time axis. */
   readonly axisTop: number;
-  /** Reserves space for a label. Returns false if it would overlap an earlier label or cross an edge. */
+  /**
+   * Reserves space for a label. Returns false if it would overlap an earlier label or cross an
+   * edge.
+   */
   reserve(text: string, left: number, middle: number): boolean;
 }
 
@@ -85,10 +94,10 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   const names = drawMessages(canvas);
   const titles = drawPeriods(canvas);
   drawPartitions(canvas);
-  // A later bar covers an earlier one, so its title comes first.
+  // Later bars are drawn on top of earlier ones, so their titles get the first pick of the space.
   context.fillStyle = colors.ink;
   for (const title of titles.reverse()) label(canvas, ...title);
-  // The names of messages get the room that is left.
+  // Label the messages last, in whatever space is left.
   context.fillStyle = colors.faint;
   for (const name of names) label(canvas, ...name);
   const now = canvas.x(atMs);
@@ -125,7 +134,7 @@ function drawRows({ context, members, width, y, bottom, axisTop, colors }: Canva
   context.strokeRect(-1, bottom, width + 2, axisTop - bottom);
 }
 
-/** Returns the titles of the bars that are long enough for one. */
+/** Draws a bar for each member's states, and returns titles for the bars that are long enough. */
 function drawPeriods(canvas: Canvas): Label[] {
   const { context, picture, x, y, rowHeight, colors, fromMs, toMs } = canvas;
   const fills = {
@@ -150,7 +159,7 @@ function drawPeriods(canvas: Canvas): Label[] {
   return titles;
 }
 
-/** Returns the names of the messages with their places, if there are few enough to be read. */
+/** Draws the messages, and returns their labels if there are few enough to be readable. */
 function drawMessages(canvas: Canvas): Label[] {
   const names: Label[] = [];
   const { context, picture, x, y, colors, fromMs, toMs } = canvas;
@@ -164,7 +173,7 @@ function drawMessages(canvas: Canvas): Label[] {
   context.beginPath();
   for (const { departsAtMs: atMs, arrivesAtMs, from, to, type } of seen) {
     const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
-    // A lost message is a short piece of its way with a cross.
+    // Draw a lost message as a short stub that ends in a cross.
     const [endX, endY] = isLost
       ? [x(atMs) + 8, y(from) + Math.sign(to - from) * 10]
       : [x(arrivesAtMs), y(to)];

@@ -1,4 +1,7 @@
-/** Every variant of a scenario with its verdict and measurements, exactly as `holdfast simulator run` reports them. */
+/**
+ * Every variant of a scenario with its verdict and measurements, exactly as `holdfast simulator
+ * run` reports them.
+ */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -13,7 +16,7 @@ import {
 import { startTask } from './start-task.ts';
 import { Table } from './table.tsx';
 
-/** Fills up one variant at a time. */
+/** The variants that have been measured so far. They're added one at a time. */
 export const reports = signal<readonly VariantReport[]>([]);
 
 export function Figures({ scenario }: { readonly scenario: string }): JSX.Element | null {

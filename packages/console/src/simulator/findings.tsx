@@ -12,9 +12,9 @@ interface Finding {
 const SHOWN_MAX = 8;
 
 function findAll({ overlaps, writes, periods, endMs }: Picture): Finding[] {
-  // A member that believes too long may overlap with several later holders.
+  // A stale holder may overlap with several later holders, so only report its first overlap.
   const first = overlaps.filter(({ members }, i) => members[0] !== overlaps[i - 1]?.members[0]);
-  // After an election, the others wait as long as the leader leads.
+  // If someone still holds the lock at the end, such as a leader, the waiters aren't stuck.
   const isHeld = periods.some(({ state, toMs }) => state === 'holds' && toMs === endMs);
   return [
     ...first.map(({ fromMs: atMs, members: [former, next] }) => {

@@ -1,3 +1,4 @@
+/** Tests that the simulator's layouts keep members from overlapping. */
 import { expect, test } from 'vitest';
 import { randomWalks } from '../../../simulator/src/world/places.ts';
 import { type Layout, layOutArea, layOutRing, type Size } from './layout.ts';
@@ -28,7 +29,7 @@ function findCollisions({ places, radius, center, centerSize }: Layout, stage: S
   });
 }
 
-test.each(STAGES)('in a ring $width pixels wide, no member touches anything', (stage) => {
+test.each(STAGES)('members in a ring overlap nothing at $width pixels', (stage) => {
   for (let count = 2; count <= 32; count++) {
     expect({ count, collisions: findCollisions(layOutRing(count, stage), stage) }).toEqual({
       count,
@@ -37,7 +38,7 @@ test.each(STAGES)('in a ring $width pixels wide, no member touches anything', (s
   }
 });
 
-test.each(STAGES)('in an area $width pixels wide, walking members step aside', (stage) => {
+test.each(STAGES)('moving members are kept apart at $width pixels', (stage) => {
   const places = randomWalks({ members: 16, sideMeters: 100, metersPerSecond: 2, seed: 1 });
   const area = { places, sideMeters: 100, rangeMeters: 45 };
   for (let atMs = 0; atMs <= 60_000; atMs += 500) {

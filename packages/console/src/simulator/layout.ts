@@ -9,7 +9,10 @@ export interface Size {
 }
 
 export interface Layout {
-  /** `full`: three lines beside each member. `compact`: its letter, and one line below. `dense`: only its letter. */
+  /**
+   * How much to show for each member: three lines of text beside it (`full`), its letter with one
+   * line below it (`compact`), or only its letter (`dense`).
+   */
   readonly detail: 'full' | 'compact' | 'dense';
   /** On a wide stage, members have room for their icons. */
   readonly isWide: boolean;
@@ -21,12 +24,12 @@ export interface Layout {
 }
 
 const WIDE = 720;
-/** From this width on, labels beside the members leave enough room for the writes. */
+/** The minimum stage width at which labels fit beside the members without covering the writes. */
 const FULL = 860;
 const LABEL_WIDTH = 184;
 const MARGIN = 14;
 
-/** The members stand in a ring around the resource, which leaves each a free way to it. */
+/** Arranges the members in a ring around the resource, so that each has a clear path to it. */
 export function layOutRing(count: number, { width, height }: Size): Layout {
   const isWide = width >= WIDE;
   const [fullMax, compactMax] = [width >= FULL ? 9 : 0, isWide ? 16 : 9];
@@ -41,7 +44,8 @@ export function layOutRing(count: number, { width, height }: Size): Layout {
   const radiusY = (height - below!) / 2 - radius - MARGIN;
   const ring =
     detail === 'full' || count === 2 ? spreadRows(count) : spreadEvenly(count, radiusX / radiusY);
-  // A ring with an odd number has no member at the bottom, so it is stretched to fill the stage.
+  // With an odd number of members, none is at the very bottom, so stretch the ring to fill the
+  // stage.
   const stretch = 2 / (1 + Math.max(0.5, ...ring.map(([, y]) => y)));
   const toStage = ([x, y]: Point): Point => [
     width / 2 + radiusX * x,
@@ -63,7 +67,10 @@ function sizeCenter(isWide: boolean): Size {
   return isWide ? { width: 152, height: 96 } : { width: 112, height: 80 };
 }
 
-/** Points on the unit circle. Larger groups get rows of equal height, because each label needs a row. */
+/**
+ * Spreads points around the unit circle. In larger groups, they're evenly spaced from top to
+ * bottom, so that each label gets its own row.
+ */
 function spreadRows(count: number): Point[] {
   if (count === 2)
     return [
@@ -79,7 +86,10 @@ function spreadRows(count: number): Point[] {
 
 const STEPS = 720;
 
-/** Points on the unit circle that have equal distances after the circle is widened by `aspect`. */
+/**
+ * Spreads points around the unit circle so that they're evenly spaced once the circle has been
+ * stretched horizontally by `aspect`.
+ */
 function spreadEvenly(count: number, aspect: number): Point[] {
   let length = 0;
   const lengths = Array.from({ length: STEPS }, (_, step) => {
@@ -93,7 +103,7 @@ function spreadEvenly(count: number, aspect: number): Point[] {
   });
 }
 
-/** The members are where the simulation has them, and the resource stands beside or below their area. */
+/** Places the members at their simulated positions, and the resource beside or below them. */
 export function layOutArea(
   count: number,
   { width, height }: Size,
@@ -116,7 +126,7 @@ export function layOutArea(
   return { detail: 'dense', isWide, radius, places, center, centerSize };
 }
 
-/** Moves each member away from those that cover it. */
+/** Moves overlapping members apart. */
 function stepAside(places: readonly Point[], distanceMin: number): Point[] {
   return places.map(([x, y]) =>
     places.reduce<Point>(
@@ -134,12 +144,12 @@ export function between([x, y]: Point, [toX, toY]: Point, part: number): Point {
   return [x + part * (toX - x), y + part * (toY - y)];
 }
 
-/** The way of a write: from the rim of a member to just before the resource. */
+/** Returns the path that a write travels, from a member's edge to just short of the resource. */
 export function findWay(layout: Layout, member: number): readonly [from: Point, to: Point] {
   const { center, centerSize, radius, detail } = layout;
   const place = layout.places[member]!;
   const [x, y] = [Math.abs(place[0] - center[0]), Math.abs(place[1] - center[1])];
-  // Half of the room that a write takes, with or without its token.
+  // Half the width and height of a write's marker, which is larger when it shows its token.
   const [roomX, roomY] = detail === 'full' ? [44, 15] : [9, 9];
   const clear = (width: number, height: number): number =>
     Math.min((width / 2 + roomX) / x, (height / 2 + roomY) / y);

@@ -13,7 +13,7 @@ const STATES = {
   cut: 'cut off',
 };
 
-/** The one or two words that matter most. */
+/** Summarizes a member's state in a word or two, such as "leader" or "paused." */
 function describeRole({ states, status }: MemberNow): string {
   const trouble = (['crashed', 'paused', 'cut'] as const).find((state) => states.includes(state));
   const holder = status?.role === 'leader' ? 'leader' : 'holder';
@@ -120,7 +120,7 @@ export function Member(props: {
   );
 }
 
-/** A dot for each vote, in the color in which it travelled. */
+/** Draws a dot for each vote that a member has received, in the same color as vote messages. */
 function Votes({ votes }: { readonly votes: number }): JSX.Element {
   const width = 7 * votes;
   return (

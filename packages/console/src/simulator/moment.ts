@@ -10,10 +10,10 @@ type State = Picture['periods'][number]['state'] | 'cut';
 
 export interface MemberNow {
   readonly states: readonly State[];
-  /** The token with which it believes to hold the lock. */
+  /** The member's fencing token, if it believes that it holds the lock. */
   readonly token: number | undefined;
   readonly status: Status | undefined;
-  /** What is left of its timer, by its own clock. */
+  /** The time left on the member's timer, according to its own clock. */
   readonly leftMs: number | undefined;
 }
 
@@ -63,10 +63,12 @@ function readStatus(
   return { status: { ...status, votedFor: undefined, timer: undefined }, leftMs: undefined };
 }
 
-/** Faster messages and writes are drawn for this long, or they would pass between two frames. */
+/** The minimum time to animate a message or a write. A faster one could pass between two frames. */
 const FLIGHT_PLAYED_MS_MIN = 450;
 
-/** How much of its way a message or a write has behind it. It has arrived at 1. */
+/**
+ * Returns how far a message or a write has traveled, from 0 when it's sent to 1 when it arrives.
+ */
 export function findProgress(
   { pace }: Recording,
   [fromMs, toMs]: readonly [number, number],
@@ -96,7 +98,10 @@ const KINDS: Readonly<Record<string, Flight['kind']>> = {
 /** The stage only looks at this many recent messages to find the ones in flight. */
 const FLIGHTS_MAX = 400;
 
-/** With `isExact`, messages move in simulated time, even if that's too fast to see. */
+/**
+ * Returns the messages that are in flight. With `isExact`, they move at their simulated speed, even
+ * if that's too fast to see.
+ */
 export function findFlights(recording: Recording, nowMs: number, isExact: boolean): Flight[] {
   const sent = countUntil(recording.messages, nowMs, ({ atMs }) => atMs);
   return recording.messages
@@ -105,7 +110,8 @@ export function findFlights(recording: Recording, nowMs: number, isExact: boolea
       if (atMs > nowMs) return [];
       const isLost = arrivesAtMs === Number.POSITIVE_INFINITY;
       const kind = isLost ? 'lost' : (KINDS[type] ?? 'message');
-      // A token that is drawn for longer than it travels would be in several places at once.
+      // Never slow down a message that passes the lock on, or the lock would seem to be in several
+      // places at once.
       if (kind === 'grant' && nowMs >= arrivesAtMs) return [];
       const part =
         kind === 'grant' || (isExact && !isLost)
@@ -125,7 +131,10 @@ export function findPairs({ messages }: Picture): Link[] {
   return [...pairs.values()];
 }
 
-/** The groups of a partition after a member has left the largest side, or has returned to it. */
+/**
+ * Cuts a member off from the largest side of the network, or reconnects it if it's already cut off.
+ * Returns the partition's new groups.
+ */
 export function toggleCut({ sides, largestSide }: Moment, member: number): number[][] {
   const side = sides[member] === largestSide ? sides.length : largestSide;
   const groups = groupBySide(sides.with(member, side));

@@ -1,4 +1,4 @@
-/** Narrates a run in sentences that each say what just happened. They all follow from the run's events. */
+/** Turns a run's events into captions that each say what just happened. */
 import type { Fault } from '../../../simulator/src/world/setup.ts';
 import type { MemberPeriod, Picture, Write } from './picture.ts';
 import type { Scene } from './scenes.ts';
@@ -10,7 +10,7 @@ type Narrator = (run: Run) => Draft[];
 
 const LOCK_NARRATORS = [tellRequests, tellCoordinators, tellElections, tellHolders, tellWrites];
 
-/** In an ad hoc network, hundreds of routine handoffs would bury the repairs. */
+/** Skips routine handoffs. An ad hoc network has hundreds, which would bury its link repairs. */
 const tellTakeovers: Narrator = (run) => tellHolders(run).filter(({ tone }) => tone !== 'routine');
 
 const NARRATORS: Readonly<Record<Scene['view'], readonly Narrator[]>> = {
@@ -21,7 +21,9 @@ const NARRATORS: Readonly<Record<Scene['view'], readonly Narrator[]>> = {
   queue: [tellQueueing],
 };
 
-/** Returns the sentences in the order of time. The first one is at 0, and no two have the same time. */
+/**
+ * Returns a run's captions in chronological order. The first is at time 0, and no two share a time.
+ */
 export function narrate(picture: Picture, scene: Scene): Sentence[] {
   const holds = picture.periods.filter(({ state }) => state === 'holds');
   const name = (member: number): string => `${scene.member} ${formatMember(member)}`;
@@ -42,7 +44,10 @@ export function narrate(picture: Picture, scene: Scene): Sentence[] {
     }));
 }
 
-/** Only the request that ends an idle time is told, and the release that begins one. All others would hide the rest. */
+/**
+ * Narrates a request only if the lock was idle before it, and a release only if the lock is idle
+ * afterward. Narrating all of them would drown out the other captions.
+ */
 function tellRequests({ periods, name, scene: { lock } }: Run): Draft[] {
   const drafts: Draft[] = [];
   let latest: MemberPeriod | undefined;
@@ -78,7 +83,7 @@ function tellCoordinators({ statuses, name }: Run): Draft[] {
   );
 }
 
-/** The first candidate of each term. */
+/** Narrates the start of each election, naming only the term's first candidate. */
 function tellElections({ statuses, name }: Run): Draft[] {
   const candidacies = statuses
     .flatMap((own, member) =>
@@ -182,7 +187,10 @@ export function describeFaults(faults: readonly Fault[], scene: Scene): string {
   }
 }
 
-/** A broken cable is no fault of the setup. It shows in the first message that is lost without a partition. */
+/**
+ * Narrates a broken cable. It isn't in the run's list of faults, so we detect it from the first
+ * lost message, as long as no fault came before that message.
+ */
 function tellLoss({ messages, faults, name }: Run): Draft[] {
   const lost = messages.find(({ arrivesAtMs }) => arrivesAtMs === Number.POSITIVE_INFINITY);
   if (!lost || faults.some(({ atMs }) => atMs <= lost.atMs)) return [];
@@ -190,7 +198,10 @@ function tellLoss({ messages, faults, name }: Run): Draft[] {
   return [{ atMs: lost.atMs, tone: 'fault', text }];
 }
 
-/** The first write of the run, the first one after each takeover, and the first late one of each holder. */
+/**
+ * Narrates the run's first write, the first write after each takeover, and each holder's first
+ * stale write.
+ */
 function tellWrites(run: Run): Draft[] {
   const { writes, holds, name, scene } = run;
   const told = new Set<string>();

@@ -4,21 +4,27 @@
  */
 import { countUntil } from './search.ts';
 
-/** Pairs of a simulated time and the time at which it is played. Both rise, and times in between are interpolated. */
+/**
+ * Maps simulated time to playback time. Both increase from one pair to the next, and times in
+ * between are interpolated.
+ */
 export type Pace = readonly (readonly [simulatedMs: number, playedMs: number])[];
 
 export interface Stop {
   readonly atMs: number;
-  /** The least time of playing until the next stop. */
+  /** The minimum playback time until the next stop, so that there's time to read the caption. */
   readonly readMs: number;
 }
 
-/** In which a run is played if nothing slows it down or hurries it. */
+/** How long a run takes to play, before slowing down for captions and skipping idle periods. */
 const RUN_PLAYED_MS = 40_000;
 const SILENCE_PLAYED_MS_MAX = 2_000;
 const GAP_PLAYED_MS_MAX = 5_000;
 
-/** `stops` begin at 0 and rise strictly. `busyMs` are the times at which something moves, in any order. */
+/**
+ * Decides how fast to play each part of a run. `stops` must start at 0 and be strictly increasing.
+ * `busyMs` lists the times when something moves, in any order.
+ */
 export function makePace(stops: readonly Stop[], busyMs: readonly number[], endMs: number): Pace {
   const times = [...new Set([...stops.map(({ atMs }) => atMs), ...busyMs, endMs])]
     .filter((ms) => ms <= endMs)

@@ -1,4 +1,7 @@
-/** The panel next to the stage: the verdict, then the writes to the resource or the measurements, then the quick actions. */
+/**
+ * The panel next to the stage: the verdict, then the writes to the resource or the measurements,
+ * then the quick actions.
+ */
 import type { JSX } from 'preact';
 import {
   type Figure,
@@ -32,7 +35,8 @@ export function Panel(): JSX.Element {
 function Verdict({ figures }: { readonly figures: readonly Figure[] }): JSX.Element {
   const { isBroken, label, reason } = judge(figures);
   const { variant, faults, isGuarded } = state.value;
-  // One lucky run must not hide that the variant is broken. The other runs don't include the reader's changes, though.
+  // A broken variant can get lucky in one run, so also show the verdict across all of its runs.
+  // That verdict only applies if the reader hasn't added faults or removed the guard.
   const isUnchanged = faults.length === 0 && isGuarded;
   const all = reports.value.find(({ name, runs }) => isUnchanged && name === variant && runs > 1);
   return (

@@ -20,7 +20,7 @@ export interface MemberPeriod extends Period {
   /** `holds` means that the member believes that it holds the lock. */
   readonly state: 'waits' | 'holds' | 'paused' | 'crashed';
   readonly token?: number | undefined;
-  /** Why a holder stopped. */
+  /** Why the member stopped holding the lock. */
   readonly why?: 'released' | 'expired' | 'crashed';
 }
 
@@ -32,7 +32,7 @@ export interface Write {
   readonly token: number | undefined;
   /** The highest token that the resource has seen, including this one. */
   readonly mark: number | undefined;
-  /** `stale` means that the resource accepted it after a write of a later holder. */
+  /** `stale` means that the resource accepted this write after a newer holder's write. */
   readonly result: 'accepted' | 'rejected' | 'stale';
 }
 
@@ -43,9 +43,11 @@ interface Sent {
   readonly type: string;
   readonly links: Message['links'];
   readonly queueing: Queueing | undefined;
-  /** When it leaves the queue, which is `atMs` on a medium without queues. */
+  /**
+   * When the message leaves the sender's queue. If the medium has no queues, this equals `atMs`.
+   */
   readonly departsAtMs: number;
-  /** `Infinity` if it is lost. */
+  /** When the message arrives, or `Infinity` if it's lost. */
   readonly arrivesAtMs: number;
 }
 
@@ -57,13 +59,13 @@ export interface Picture {
   readonly periods: readonly MemberPeriod[];
   readonly overlaps: readonly Overlap[];
   readonly writes: readonly Write[];
-  /** Those between the members that are shown. */
+  /** The messages between the members that are shown. */
   readonly messages: readonly Sent[];
   readonly messageCount: number;
   readonly faults: readonly Fault[];
-  /** Empty unless the scenario has caches. */
+  /** The cache purges, if the scenario has caches. */
   readonly purges: readonly AppliedPurge[];
-  /** For each member that is shown, in the order of time. */
+  /** The status changes of each member that's shown, in chronological order. */
   readonly statuses: readonly (readonly Status[])[];
 }
 
@@ -158,7 +160,10 @@ export function drawTrace(
   };
 }
 
-/** Every link that was set up in an ad hoc network, from the token's holder to the neighbor that accepted. */
+/**
+ * Lists the links that were created in an ad hoc network. Each one leads from the token's holder to
+ * the neighbor that accepted the link.
+ */
 export function listNewLinks({ messages }: Picture): { atMs: number; link: Link }[] {
   return messages
     .filter(({ type }) => type === 'ACCEPT')

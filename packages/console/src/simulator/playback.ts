@@ -16,19 +16,21 @@ export const recording = signal<Recording | undefined>(undefined);
 export const scene = computed(() => findScene(state.value.scenario));
 export const endMs = computed(() => findVariant(state.value.scenario, state.value.variant).untilMs);
 
-/** `stopped` means that the reader has chosen the moment, so the address keeps it. */
+/**
+ * In the `stopped` mode, the reader has picked a moment in the run, so the URL includes that time.
+ */
 const mode = signal<'playing' | 'stopped' | 'ended'>('playing');
 export const isPlaying = computed(() => mode.value === 'playing');
 export const speed = signal(1);
 
 const calm = matchMedia('(prefers-reduced-motion: reduce)');
-/** Whether the reader wants no motion. Then a run plays as one still picture for each sentence. */
+/** Whether the reader prefers reduced motion. If so, each caption gets one still picture. */
 export const isCalm = signal(calm.matches);
 calm.addEventListener('change', () => {
   isCalm.value = calm.matches;
 });
 
-/** `undefined` until the run has left its opening. */
+/** The playback position, or `undefined` while the run is still at the moment where it opened. */
 const movedMs = signal<number | undefined>(undefined);
 const positionMs = computed(() => movedMs.value ?? recording.value?.opensAtMs ?? 0);
 export const sentence = computed(() =>
@@ -41,7 +43,10 @@ export const nowMs = computed(() =>
 const holds = computed(
   () => recording.value?.periods.filter(({ state }) => state === 'holds') ?? [],
 );
-/** The present hold, the latest of several, or the next one if the lock is free. */
+/**
+ * The current hold on the lock. If several overlap, it's the newest, and if the lock is free, it's
+ * the next one.
+ */
 export const hold = computed(() => {
   const atMs = nowMs.value;
   const isPresent = ({ fromMs, toMs }: Period): boolean => fromMs <= atMs && atMs < toMs;
@@ -51,7 +56,10 @@ export const holder = computed(() =>
   hold.value && hold.value.fromMs <= nowMs.value ? hold.value.member : undefined,
 );
 
-/** The diagram shows about as much time as playing passes in this time, and at most so many messages. */
+/**
+ * By default, the diagram spans about `playedMs` of playback, or about `messages` messages if
+ * that's shorter.
+ */
 const WINDOW = { playedMs: 18_000, messages: 600 };
 export const spanMs = computed(() => {
   const { pace, messages } = recording.value ?? { pace: [[0, 0]], messages: [] };
@@ -64,7 +72,10 @@ export const spanMs = computed(() => {
 });
 
 export const typedMs = signal<number | undefined>(undefined);
-/** How long a pause or a delay lasts. By default it is long enough for a takeover, if the run has time for one. */
+/**
+ * How long an injected pause or delay lasts. By default, it's long enough for another member to
+ * take over, unless the run is too short for that.
+ */
 export const forMs = computed(() => {
   const takeoverMs = Math.min(1.5 * (recording.value?.patienceMs ?? 0), endMs.value / 3);
   return typedMs.value ?? roundUpMs(Math.max(endMs.value / 10, takeoverMs));
@@ -91,9 +102,9 @@ export function change(changes: Partial<RunState>): void {
 type WithoutTime<Each> = Each extends unknown ? Omit<Each, 'atMs'> : never;
 export type NewFault = WithoutTime<Fault>;
 
-/** Adds faults at the time shown. */
+/** Injects faults at the current playback time. */
 export function strike(faults: readonly NewFault[]): void {
-  // The time is rounded up, so that the fault does not come before an event that is already shown.
+  // Round up, so that the fault can't come before an event that the reader has already seen.
   const atMs = Math.ceil(nowMs.value * 1_000) / 1_000;
   batch(() => {
     movedMs.value = atMs;
@@ -110,7 +121,10 @@ export function pauseHolder(): void {
   });
 }
 
-/** Adds or removes the guard, and replays the latest stale write, or the first one if none has happened yet. */
+/**
+ * Adds or removes the guard, and replays the latest stale write, or the first one if none has
+ * happened yet.
+ */
 export function setGuard(isGuarded: boolean): void {
   const late = recording.value?.sentences.filter(({ tone }) => tone === 'late') ?? [];
   const replayed = findLatest(late, nowMs.value) ?? late[0];
@@ -130,12 +144,12 @@ function open(next: RunState, atMs: number | undefined): void {
   });
 }
 
-/** Another run begins without the faults that were made in this one. */
+/** Switches to another run, and drops the faults that the reader added to this one. */
 export function chooseRun(changes: Partial<RunState>): void {
   open(correct({ ...state.value, faults: [], selected: [], spanMs: 0, ...changes }), undefined);
 }
 
-/** The page also opens without a route. */
+/** Checks whether the URL points to the run page, which is also the default page. */
 const isShown = (): boolean => /^(#\/?(run.*)?)?$/.test(location.hash);
 
 function readAddress(): void {
@@ -144,22 +158,22 @@ function readAddress(): void {
   open(read.state, read.atMs);
 }
 
-/** Browsers allow only some changes of the address in a second. */
+/** How long to wait before updating the URL, because browsers limit how often it can change. */
 const ADDRESS_DELAY_MS = 250;
 
 function writeAddress(): () => void {
   const address = formatRun(state.value, mode.value === 'stopped' ? movedMs.value : undefined);
   const write = (): void => {
-    // A link to another page changes the address before this page learns of it.
+    // If the reader has just followed a link to another page, don't overwrite that page's URL.
     if (isShown()) history.replaceState(null, '', address);
   };
   const timer = setTimeout(write, ADDRESS_DELAY_MS);
   return () => clearTimeout(timer);
 }
 
-/** Counts the openings, because opening the same run again also needs a recording. */
+/** Counts how often a run was opened, so that reopening the same run simulates it again. */
 const openings = signal(0);
-/** Changes when the run does, and not with its view. */
+/** Identifies the run to simulate. It doesn't change when the reader zooms or selects a member. */
 const simulated = computed(() => formatRun({ ...state.value, selected: [], spanMs: 0 }, undefined));
 /** Playback waits for the simulation, so that the reader sees a new fault from the start. */
 const isSimulating = signal(false);
@@ -195,7 +209,7 @@ function play(): (() => void) | undefined {
   return () => cancelAnimationFrame(frame);
 }
 
-/** Opens the run of the address. Returns a function that stops all work for it. */
+/** Plays the run that the URL describes. Returns a function that stops the playback. */
 export function startPlayback(): () => void {
   readAddress();
   addEventListener('hashchange', readAddress);

@@ -1,6 +1,7 @@
 /**
- * The switch's picture: the output queue that the token is in, draining toward the port, and below it the queues that the
- * token found on its previous hops. A frame's width is the time it takes to send, so the distance to the port is the wait.
+ * Draws a network switch's output queue, with the token waiting behind other frames. Below it are
+ * the queues from the token's previous hops. A frame's width is the time that it takes to send, so
+ * the token's distance from the port shows how long it has to wait.
  */
 import type { JSX } from 'preact';
 import { formatFigure } from '../../../simulator/src/scenarios/format.ts';
@@ -17,7 +18,7 @@ import { formatMember } from './words.ts';
 
 const MARGIN = 16;
 const LABEL_WIDTH = 104;
-/** To scale, the token would be about a pixel wide. */
+/** The token is drawn wider than it really is, because at scale it would be about one pixel. */
 const TOKEN_WIDTH = 8;
 const CURRENT = { top: 52, height: 56 };
 const HISTORY = { top: 150, height: 16, step: 24 };

@@ -28,7 +28,7 @@ test('the first run narrates a pause, a takeover, and a rejected write within 15
   expect(toPlayed(pace, sentences.at(-1)!.atMs) - toPlayed(pace, opensAtMs)).toBeLessThan(15_000);
 });
 
-test('without the guard, the same write overwrites newer data', () => {
+test('control: without the guard, the stale write overwrites newer data', () => {
   expect(tell(open({ guard: 'no' })).at(-1)).toBe(
     "Without a guard, member B's stale write overwrites member D's newer data.",
   );
@@ -42,7 +42,7 @@ test('the resource shows stale data for long enough to read the caption', () => 
   );
 });
 
-test('lights that forget their votes elect two leaders in the same term', () => {
+test('streetlights that forget their votes elect two leaders in the same term', () => {
   const recording = open({
     scenario: 'traffic-lights',
     variant: 'Raft election with volatile votes',

@@ -16,9 +16,12 @@ export interface Recording extends Picture {
   readonly figures: readonly Figure[];
   readonly sentences: readonly Sentence[];
   readonly pace: Pace;
-  /** The page opens at the first write of a healthy group, when terms, votes and the mark have values. */
+  /**
+   * The time where playback starts. It's the first healthy write, because by then the terms, votes,
+   * and high-water mark all have values to show.
+   */
   readonly opensAtMs: number;
-  /** How long the others wait before replacing an unresponsive holder. */
+  /** How long the other members wait before they replace an unresponsive holder. */
   readonly patienceMs: number;
 }
 
@@ -55,7 +58,10 @@ export function record(state: RunState): Recording {
   };
 }
 
-/** The time to read a verdict passes before the next write arrives, so that the resource still shows what the sentence says. */
+/**
+ * Lists the times that playback slows down for. A caption about a write gets its full reading time
+ * before the next write arrives, so that the resource still shows what the caption describes.
+ */
 function listStops(sentences: readonly Sentence[], { writes }: Picture): Stop[] {
   return sentences.flatMap((sentence, i) => {
     if (sentence.write?.atMs !== sentence.atMs) return sentence;

@@ -54,7 +54,10 @@ export function Resource(props: Props): JSX.Element {
   );
 }
 
-/** Only one write is drawn, so that none covers another. A late one stays at the resource while the sentence is about it. */
+/**
+ * Picks the one write to draw, so that writes never cover each other. A stale write stays at the
+ * resource for as long as the caption is about it.
+ */
 function findParcel({ shown, atMs }: Props): readonly [Write, part: number] | undefined {
   const late = sentence.value?.write;
   if (late) return [late, Math.min(1, findProgress(shown, [late.sentAtMs, late.atMs], atMs))];
@@ -71,7 +74,7 @@ function Parcel(props: Props): JSX.Element | null {
   const { member, token, result } = write;
   const [x, y] = between(...findWay(layout, member), part);
   const kind = result === 'accepted' || write.atMs <= props.atMs ? result : 'late';
-  // On a crowded stage, the token of a write would cover the labels that it passes.
+  // On a crowded stage, hide the write's token, because it would cover the members' labels.
   const hasRoom = layout.detail === 'full';
   return (
     <div

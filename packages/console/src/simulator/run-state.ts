@@ -11,9 +11,9 @@ export interface RunState {
   readonly members: number;
   readonly isGuarded: boolean;
   readonly seed: number;
-  /** Those that the reader made. */
+  /** The faults that the reader has injected. */
   readonly faults: readonly Fault[];
-  /** The members for the next fault. */
+  /** The members that the reader has selected as targets for the next fault. */
   readonly selected: readonly number[];
   /** How much time the diagram shows at once; 0 lets the page decide. */
   readonly spanMs: number;
@@ -22,7 +22,10 @@ export interface RunState {
 const MEMBERS = 5;
 const FAULTS_MAX = 50;
 
-/** Replaces what does not exist or does not fit. */
+/**
+ * Makes a state valid. It replaces an unknown scenario, variant, or group size, and drops the
+ * faults and selections of members that don't exist.
+ */
 export function correct(state: RunState): RunState {
   const { name, sizes } = findVariant(state.scenario, state.variant);
   const members = sizes.includes(state.members)

@@ -47,7 +47,10 @@ export function Run(): JSX.Element {
   );
 }
 
-/** Screen readers announce the caption only while the run is stopped, because they couldn't keep up with playback. */
+/**
+ * Screen readers announce the caption only while the run is stopped, because they couldn't keep up
+ * with playback.
+ */
 function Caption(): JSX.Element {
   const { tone = '', text = '' } = sentence.value ?? {};
   return (

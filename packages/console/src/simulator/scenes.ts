@@ -3,18 +3,18 @@ import { FIRST_CACHE } from '../../../simulator/src/scenarios/cdn.ts';
 import { MEMBERS_MAX } from './picture.ts';
 
 export interface Scene {
-  /** An outline in a square of 16. */
+  /** The SVG path of a 16 × 16 outline icon. */
   readonly icon: string;
   readonly member: string;
-  /** What a holder has, as in "gets the lock". */
+  /** The scenario's name for the lock, as it appears in a caption like "A gets the lock." */
   readonly lock: string;
-  /** Only used in scenarios that have a resource. */
+  /** The scenario's name for the resource, if it has one. */
   readonly resource: string;
   /** What the stage draws. `mesh` and `delay` add link repairs or message delays to the members. */
   readonly view: 'members' | 'mesh' | 'delay' | 'caches' | 'queue';
-  /** In a larger group, only the first members are shown. */
+  /** The maximum number of members to draw. A larger group only shows its first members. */
   readonly membersMax: number;
-  /** The member that only votes. */
+  /** The index of a member that votes but never holds the lock. */
   readonly witness?: number;
 }
 

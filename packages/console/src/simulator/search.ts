@@ -1,6 +1,6 @@
 /** Binary search by time. Every animation frame searches lists with thousands of items. */
 
-/** The number of items whose time is at most `atMs`. */
+/** Counts the items whose time is at most `atMs`. The items must be sorted by time. */
 export function countUntil<T>(
   items: readonly T[],
   atMs: number,

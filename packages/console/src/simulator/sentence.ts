@@ -2,7 +2,10 @@
 import type { MemberPeriod, Picture, Write } from './picture.ts';
 import type { Scene } from './scenes.ts';
 
-/** How long each kind of sentence stays up. When several fall at the same time, the kind that's listed last wins. */
+/**
+ * How long each kind of sentence stays up. When several fall at the same time, the kind that's
+ * listed last wins.
+ */
 export const READ_MS = {
   routine: 1_400,
   change: 1_800,

@@ -1,4 +1,7 @@
-/** The world at the time shown. Most scenarios draw their members, links, and messages, and some have a custom picture. */
+/**
+ * Draws the simulated system at the current playback time. Most scenarios show their members,
+ * links, and messages, and some have a custom picture.
+ */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';

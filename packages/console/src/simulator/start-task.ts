@@ -2,10 +2,10 @@
 import { signal } from '@preact/signals';
 import type { Tasks } from './worker.ts';
 
-/** Why the last simulation failed, or empty. */
+/** Why the last simulation failed, or an empty string if it didn't. */
 export const taskError = signal('');
 
-/** Returns a function that stops the task. */
+/** Runs a task in a new web worker, and returns a function that stops it. */
 export function startTask<Name extends keyof Tasks>(
   name: Name,
   input: Tasks[Name][0],

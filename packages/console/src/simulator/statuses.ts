@@ -3,12 +3,14 @@ import type { Algorithm, Standing } from '../../../simulator/src/machine.ts';
 import type { Host } from '../../../simulator/src/world/host.ts';
 
 interface Timer {
-  /** Followed by the time that is left, as in "election in 1.2 s". */
+  /**
+   * The label that goes before the remaining time, such as "election in" for "election in 1.2 s."
+   */
   readonly title: string;
   readonly totalMs: number;
-  /** When it ends on the member's clock. */
+  /** When the timer fires, according to the member's own clock. */
   readonly localMs: number;
-  /** When it fires in simulated time. A stopped clock pushes this back. */
+  /** When the timer fires in simulated time. It's later if the member's clock was stopped. */
   readonly dueMs: number;
 }
 
@@ -21,7 +23,10 @@ export const VOTE_TIMER = 'vote expires in';
 const LEASE_TIMER = 'lease expires in';
 const ELECTION_TIMER = 'election in';
 
-/** By the names that the algorithms use. Of several timers, the page shows the first one in this list. */
+/**
+ * Maps the algorithms' timer names to their labels. If a member has several timers running, the
+ * page shows the one that's listed first.
+ */
 const TIMERS = Object.entries({
   expire: LEASE_TIMER,
   'office: expire': 'primary for',
@@ -38,7 +43,7 @@ const TIMERS = Object.entries({
   lost: 'new token in',
 });
 
-/** Adds the present status of `host` to its earlier ones. */
+/** Appends the current status of `host` to its history. */
 export function recordStatus(
   statuses: Status[],
   host: Host,
@@ -60,7 +65,9 @@ export function recordStatus(
   }
 }
 
-/** The longest time for which a member waits for a silent holder, or 0 if members wait without end. */
+/**
+ * Returns the longest that any member waits for an unresponsive holder, or 0 if they wait forever.
+ */
 export function findPatienceMs(statuses: readonly Status[]): number {
   return statuses.reduce((ms, { timer }) => {
     const isDeadline = timer?.title === LEASE_TIMER || timer?.title === ELECTION_TIMER;

@@ -1,4 +1,7 @@
-/** A stale write, step by step: a frozen worker writes after its lock has expired. The same run plays with and without a guard. */
+/**
+ * A stale write, step by step: a frozen worker writes after its lock has expired. The same run
+ * plays with and without a guard.
+ */
 import { useSignal } from '@preact/signals';
 import { Fragment, type JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -16,7 +19,7 @@ interface Bar extends Period {
 }
 
 interface Lane {
-  /** Left out on a phone. */
+  /** The first part of the row's label, such as "Worker." It's hidden on phones. */
   readonly about: string;
   readonly name: string;
   readonly bars: readonly Bar[];
@@ -36,7 +39,8 @@ function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): La
     return { about: 'Worker', name, bars };
   });
   workers[0]!.bars.push({ kind: '', fromMs: RESUMED_MS, toMs: LENGTH_MS, text: 'saves' });
-  // A second write of the same worker changes nothing that is worth showing. Each bar covers the rest of the one before.
+  // Skip consecutive writes by the same worker, because they'd look the same. Each bar runs to the
+  // end of the chart, and the next bar is drawn over it.
   const changes = writes.filter(({ member }, i) => member !== writes[i - 1]?.member);
   const contents = changes.map(({ atMs: fromMs, member, result }) => {
     const name = nameOf(member);
@@ -66,7 +70,7 @@ const PANELS = [
   },
 ];
 
-/** Each sentence, and how far the run is shown with it. */
+/** Each step's caption, and the simulated time that the step plays up to. */
 const STEPS: readonly (readonly [text: string, untilMs: number])[] = [
   ['Worker A gets the lock and saves its text.', PAUSE.atMs],
   ['A freezes partway through, like a laptop with its lid closed.', 1_300],
@@ -79,7 +83,7 @@ const STEP_MS = 4_200;
 
 const isCalm = matchMedia('(prefers-reduced-motion: reduce)');
 
-/** Where the run is shown `playedMs` after its start. */
+/** Converts the time since playback started to the simulated time that should be shown. */
 function timeShown(playedMs: number): number {
   const step = Math.floor(playedMs / STEP_MS);
   const fromMs = STEPS[step - 1]?.[1] ?? 0;

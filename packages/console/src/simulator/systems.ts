@@ -15,7 +15,7 @@ export interface Variant {
   readonly note?: string | undefined;
   readonly untilMs: number;
   readonly metrics: readonly Metric[];
-  /** The possible numbers of members. */
+  /** The group sizes that the reader can choose from. */
   readonly sizes: readonly number[];
   setup(options: GroupOptions): Setup;
 }
@@ -25,7 +25,10 @@ export interface System {
   readonly title: string;
   readonly statement: string;
   readonly variants: readonly Variant[];
-  /** Whether its variants differ in the guard, so that the reader has no switch for it. */
+  /**
+   * Whether each variant decides if there's a guard. If so, the reader can't turn the guard on or
+   * off.
+   */
   readonly decidesGuard?: boolean;
 }
 
@@ -82,7 +85,7 @@ export const SYSTEMS: readonly System[] = [
   ...SCENARIOS.filter((scenario) => scenario !== algorithms).map(toSystem),
 ];
 
-/** Returns the first one if there is none with this name. */
+/** Finds a system by its name, and falls back to the one that the page opens with. */
 export function findSystem(name: string): System {
   return SYSTEMS.find((system) => system.name === name) ?? OPENING;
 }

@@ -49,12 +49,12 @@ test.each([
   expect(judge(open(query, [fault]).figures).reason).toContain(reason);
 });
 
-test('removing the guard breaks the first run', () => {
+test('removing the guard makes the opening run count as broken', () => {
   expect(judge(open({}).figures).isBroken).toBe(false);
   expect(judge(open({ guard: 'no' }).figures).reason).toBe('Stale writes accepted: 1 (must be 0).');
 });
 
-test('the CDN draws and narrates as many stale caches as it measures', () => {
+test('the CDN scenario draws and narrates the number of stale caches that it measured', () => {
   const run = open({ scenario: 'cdn', variant: 'Two purges, caches apply every one' });
   const stale = findCacheStates(run.purges, 2).filter((state) => state === 'reverted').length;
   expect(stale / 10_000).toBe(measured(run, 'Caches left stale'));

@@ -1,4 +1,7 @@
-/** Captions for the scenarios that measure something besides who holds the lock: purges, queues, links, and delays. */
+/**
+ * Captions for the scenarios that measure something besides who holds the lock: purges, queues,
+ * links, and delays.
+ */
 import { FIRST_CACHE, findCacheStates } from '../../../simulator/src/scenarios/cdn.ts';
 import { formatFigure } from '../../../simulator/src/scenarios/format.ts';
 import { BUDGET_MS } from '../../../simulator/src/scenarios/head-of-line-blocking.ts';

@@ -1,3 +1,4 @@
+/** Tests how the simulator formats members, tokens, and times. */
 import { expect, test } from 'vitest';
 import { formatMember, formatMs, formatRunningMs, formatToken, roundUpMs } from './words.ts';
 
@@ -6,13 +7,13 @@ test('members have letters, and tokens show their epoch', () => {
   expect([7, 5 * 2 ** 32 + 12].map(formatToken)).toEqual(['7', '5:12']);
 });
 
-test('a rounded time is round in the unit in which it is written', () => {
+test('roundUpMs returns a round number in the unit that the time is shown in', () => {
   const times = [0.3, 130, 3_600, 250_000, 700_000, 30_000_000].map((ms) =>
     formatMs(roundUpMs(ms)),
   );
   expect(times).toEqual(['0.5 ms', '200 ms', '5 s', '10 min', '20 min', '500 min']);
 });
 
-test('a timer keeps its unit while it runs down', () => {
+test('a timer is shown in the same unit throughout its countdown', () => {
   expect([1_500, 40].map((ms) => formatRunningMs(ms, 2_000))).toEqual(['1.5 s', '0.0 s']);
 });

@@ -1,6 +1,9 @@
 /** Formats members, tokens, and times for display. */
 
-/** Members have letters, so that every number on the page is a token, a term or a time: A to Z, then AA, AB and so on. */
+/**
+ * Names a member with letters: A to Z, then AA, AB, and so on. That way, a member can't be mistaken
+ * for a token, a term, or a time.
+ */
 export function formatMember(member: number): string {
   const letter = String.fromCharCode(65 + (member % 26));
   return member < 26 ? letter : formatMember(Math.floor(member / 26) - 1) + letter;
@@ -25,12 +28,12 @@ function findUnit(ms: number): readonly [name: string, unitMs: number] {
   return ms >= 1_000 ? ['s', 1_000] : ['ms', 1];
 }
 
-/** The next of 1, 2, 5, 10, 20 … in the unit in which the time is written. */
+/** Rounds a duration up to 1, 2, 5, 10, 20, and so on, in the unit that it's displayed in. */
 export function roundUpMs(ms: number): number {
   const [, unitMs] = findUnit(ms);
   const power = unitMs * 10 ** Math.floor(Math.log10(ms / unitMs));
   const rounded = [1, 2, 5, 10].find((factor) => factor * power >= ms * 0.999)! * power;
-  // Rounding up can cross into minutes, where 500 s isn't round.
+  // Rounding up can change the unit. For example, 500 s is shown in minutes, so round it again.
   return findUnit(rounded)[1] === unitMs ? rounded : roundUpMs(rounded);
 }
 
@@ -39,7 +42,10 @@ export function formatMs(ms: number): string {
   return `${numbers.format(ms / unitMs)} ${name}`;
 }
 
-/** For a time that keeps changing. Unit and precision follow from `greatestMs`, so that the text keeps its shape. */
+/**
+ * Formats a duration that keeps changing, such as a countdown. The unit and precision depend only
+ * on `greatestMs`, so the text doesn't jump around.
+ */
 export function formatRunningMs(ms: number, greatestMs: number): string {
   const [name, unitMs] = findUnit(greatestMs);
   return `${(ms / unitMs).toFixed(greatestMs / unitMs < (unitMs === 1 ? 20 : 200) ? 1 : 0)} ${name}`;

@@ -1,4 +1,7 @@
-/** Simulations that are too slow for the page's main thread. Each task gets its own worker, and may send several results. */
+/**
+ * Simulations that are too slow for the page's main thread. Each task gets its own worker, and may
+ * send several results.
+ */
 import {
   type Advice,
   advise,
@@ -20,12 +23,15 @@ import { loadOf, SIZES } from './costs.ts';
 import { type Recording, record } from './recording.ts';
 import type { RunState } from './run-state.ts';
 
-/** By name: what a task gets, and what it sends. */
+/** The input type and the result type of each task. */
 export interface Tasks {
   readonly run: readonly [RunState, Recording];
   readonly reports: readonly [scenario: string, VariantReport];
   readonly costs: readonly [algorithm: string, { readonly members: number; messages: number }];
-  /** What one kind of fault does to one algorithm. */
+  /**
+   * Measures how the algorithms handle faults. Each result covers one algorithm and one kind of
+   * fault.
+   */
   readonly safety: readonly [undefined, SafetyResult];
   readonly advice: readonly [Situation, Advice];
 }

@@ -2,7 +2,7 @@
 import type { Write } from './picture.ts';
 
 interface Row {
-  /** The first of several writes in a row with the same holder and result. */
+  /** The first of `count` consecutive writes that have the same holder and result. */
   readonly write: Write;
   count: number;
 }

@@ -7,7 +7,8 @@ import { useAction } from '../actions.tsx';
 import { act } from '../api.ts';
 
 export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Element {
-  // Fixed when the form opens, so that a holder that follows while the user types keeps its lock.
+  // Remember the holders from when the form opened. If the lock changes hands while the user is
+  // typing, we must not take it from the new holder.
   const offered = useSignal<readonly LockRequest[]>([]);
   const [outcome, start] = useAction();
   const offer = (lockRequests: readonly LockRequest[]): void => {

@@ -1,4 +1,6 @@
-/** Notes about what the console can't see, so that nobody takes a zero or an empty list as proof. */
+/**
+ * Notes about what the console can't see, so that nobody takes a zero or an empty list as proof.
+ */
 import type { JSX } from 'preact';
 import type { SurveyPart } from '../../../holdfast/src/operator/diagnosis/locks.ts';
 import { about, namespace } from '../api.ts';

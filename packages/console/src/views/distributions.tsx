@@ -1,4 +1,7 @@
-/** The distributions page: the replicas of each `locks.distribute`, and the names that they hold or wait for. */
+/**
+ * The distributions page: the replicas of each `locks.distribute`, and the names that they hold or
+ * wait for.
+ */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { listReplicas, type Replica } from '../distributions.ts';

@@ -58,7 +58,7 @@ const FACTS: readonly Column<EffectReport>[] = [
   UPDATED,
 ];
 
-/** Only the error's name is public, because its message may contain a secret. */
+/** Describes an error by its name only, because its message may contain a secret. */
 function describeThrow(name: string): string {
   return name === 'Error' ? 'Threw an error' : `Threw ${name}`;
 }
@@ -90,7 +90,7 @@ function EffectPage({ id }: { readonly id: string }): JSX.Element {
     [actionCount.value],
     FAST_POLL_MS,
   );
-  const { answer: effect } = polled;
+  const { response: effect } = polled;
   return (
     <>
       <DetailHeading list="effects">

@@ -59,7 +59,10 @@ export function Locks(): JSX.Element {
   );
 }
 
-/** A lock that is free, or beyond the end of the list, has a page, too. */
+/**
+ * Offers a link to the lock that the user searched for, because a lock has a page even if it's free
+ * or the list was cut short.
+ */
 function NoMatch({ name }: { readonly name: string }): JSX.Element {
   const usual = survey.value?.unlisted.length
     ? 'None of the listed locks match.'

@@ -209,7 +209,10 @@ function Ranking<T extends Lasting | Contention>(props: {
   );
 }
 
-/** A console that looks empty may be looking at the wrong namespace, so this is where we mention that. */
+/**
+ * Shows how to get started when no locks are held. It also mentions the namespace, because a
+ * console that looks empty may be reading the wrong one.
+ */
 function FirstSteps(): JSX.Element {
   return (
     <section class="card first-steps">

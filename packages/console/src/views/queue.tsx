@@ -31,12 +31,12 @@ const AWAITED_MAX = 5;
 export function QueuePage(): JSX.Element {
   const name = route.value.subject;
   const tenures = useTenures(name);
-  const { answer, error } = usePolling(
+  const { response, error } = usePolling(
     (stop) => read('queue', { name }, stop),
     [actionCount.value],
     PAUSE_MS,
   );
-  const queue = answer?.holders.length || answer?.waiters.length ? answer : undefined;
+  const queue = response?.holders.length || response?.waiters.length ? response : undefined;
   return (
     <>
       <DetailHeading list="locks">
@@ -52,7 +52,7 @@ export function QueuePage(): JSX.Element {
           {queue.holders[0]?.token !== 0 && <LeaseLegend />}
         </>
       ) : (
-        <p>{answer && !error && 'Nobody is holding or waiting for this lock.'}</p>
+        <p>{response && !error && 'Nobody is holding or waiting for this lock.'}</p>
       )}
       <UncountedWaiters />
       <h2>History</h2>
@@ -68,7 +68,10 @@ export function QueuePage(): JSX.Element {
   );
 }
 
-/** The other locks that the process of a holder waits for. Callers without a process id cannot be told apart. */
+/**
+ * Lists the other locks that a holder's process is waiting for. It shows nothing if the holder has
+ * no process ID, because we can't tell such callers apart.
+ */
 function Awaited({
   name,
   lockRequest,
@@ -173,7 +176,7 @@ function useTenures(name: string): readonly Tenure[] {
       shown.value = seen.all;
     });
     void repeatUntilAborted(signal, async () => {
-      // The first holders were already there, so we don't know when they got the lock.
+      // The first update lists the existing holders, so it doesn't say when they got the lock.
       let isFirst = true;
       for await (const holders of followHolders(name, signal)) {
         seen.observe(holders, isFirst ? undefined : Date.now());

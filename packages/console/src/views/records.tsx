@@ -1,4 +1,7 @@
-/** What the pages for jobs and effects share: a paged list, a list of facts, and data that's hidden until you ask for it. */
+/**
+ * What the pages for jobs and effects share: a paged list, a list of facts, and data that's hidden
+ * until you ask for it.
+ */
 import { useSignal } from '@preact/signals';
 import { type ComponentChildren, Fragment, type JSX } from 'preact';
 import type { ReportPage } from '../../../holdfast/src/model/jobs.ts';
@@ -7,33 +10,36 @@ import { linkTo, route } from '../navigation.ts';
 import { type Column, Table } from '../parts.tsx';
 import type { Polled } from '../polling.ts';
 
-/** The position in the list is part of the route, so the browser's Back button leads to the previous page. */
+/**
+ * The position in the list is part of the route, so the browser's Back button leads to the previous
+ * page.
+ */
 export function PagedTable<T>(props: {
   readonly polled: Polled<ReportPage<T>>;
   readonly columns: readonly Column<T>[];
   readonly open: (row: T) => string;
   readonly empty: ComponentChildren;
 }): JSX.Element {
-  const { answer, error } = props.polled;
+  const { response, error } = props.polled;
   const { page, query: { after, ...filter } = {} } = route.value;
   return (
     <>
       <ReadError of={props.polled} />
-      {(answer || !error) && (
+      {(response || !error) && (
         <Table
           wraps
           columns={props.columns}
-          rows={answer?.items ?? []}
+          rows={response?.items ?? []}
           id={props.open}
           open={props.open}
-          empty={answer ? props.empty : 'Loading…'}
+          empty={response ? props.empty : 'Loading…'}
         />
       )}
-      {(after || answer?.next) && (
+      {(after || response?.next) && (
         <p class="tools pager">
           {after && <a href={linkTo(page, '', filter)}>First page</a>}
-          {answer?.next && (
-            <a href={linkTo(page, '', { ...filter, after: answer.next })}>Next page</a>
+          {response?.next && (
+            <a href={linkTo(page, '', { ...filter, after: response.next })}>Next page</a>
           )}
         </p>
       )}
@@ -42,14 +48,14 @@ export function PagedTable<T>(props: {
 }
 
 export function ReadError({
-  of: { answer, error },
+  of: { response, error },
 }: {
   readonly of: Polled<unknown>;
 }): JSX.Element | null {
   if (!error) return null;
   return (
     <p role="alert">
-      {answer ? 'This page is out of date' : "Couldn't load this page"}: {error.message}
+      {response ? 'This page is out of date' : "Couldn't load this page"}: {error.message}
     </p>
   );
 }

@@ -20,7 +20,10 @@ const COLUMNS: readonly Column<RejectedWrite>[] = [
   { title: 'When', cell: ({ lastMs }) => <Moment ms={lastMs} />, width: '6rem' },
 ];
 
-/** Puts the rejected token above the one that the resource had already seen, so their digits line up. */
+/**
+ * Puts the rejected token above the one that the resource had already seen, so their digits line
+ * up.
+ */
 function tokensCell({ token, mark }: RejectedWrite): JSX.Element {
   if (token === 0) return <span class="faint">none (a transaction lock)</span>;
   if (!mark) return <code>{token}</code>;

@@ -1,4 +1,6 @@
-/** The card in which you resolve an effect. It appears on the effect's page and on its job's page. */
+/**
+ * The card in which you resolve an effect. It appears on the effect's page and on its job's page.
+ */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useRef } from 'preact/hooks';
@@ -76,8 +78,9 @@ function Summary({ effect }: EffectProps): JSX.Element {
 }
 
 /**
- * The page keeps polling while you check with the provider. What you learn there may not apply to a newer version of the effect,
- * so the form is tied to one version, and it takes a click to move on to the next.
+ * The page keeps polling while you check with the provider. What you learn there may not apply to a
+ * newer version of the effect, so the form is tied to one version, and it takes a click to move on
+ * to the next.
  */
 function Deciding({ effect }: EffectProps): JSX.Element {
   const { id, version, actions } = effect;

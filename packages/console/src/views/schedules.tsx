@@ -22,20 +22,20 @@ import { DetailHeading } from './headings.tsx';
 
 export function Schedules(): JSX.Element {
   const { subject } = route.value;
-  const { answer, error } = usePolling(
+  const { response, error } = usePolling(
     (signal) => read('schedules', {}, signal),
     [actionCount.value],
   );
   const isShown = ({ name }: { readonly name: string }) => name === (subject || name);
-  const rows = answer?.schedules.filter(isShown) ?? [];
-  const lockRows = answer?.lockSchedules.filter(isShown) ?? [];
+  const rows = response?.schedules.filter(isShown) ?? [];
+  const lockRows = response?.lockSchedules.filter(isShown) ?? [];
   const isDetail = subject !== '' && rows.length === 1;
   return (
     <>
       {!isDetail && <h1>Schedules</h1>}
       {error && <p role="alert">Couldn't load the schedules: {error.message}</p>}
-      {answer?.gaps[0] && (
-        <p class="notice">This list is incomplete: {describeGaps(answer.gaps)}</p>
+      {response?.gaps[0] && (
+        <p class="notice">This list is incomplete: {describeGaps(response.gaps)}</p>
       )}
       {isDetail ? (
         <SchedulePage row={rows[0]!} />
@@ -48,9 +48,9 @@ export function Schedules(): JSX.Element {
             id={({ name }) => name}
             open={({ name }) => linkTo('schedules', name)}
             empty={
-              answer?.gaps.length === 0 ? (
+              response?.gaps.length === 0 ? (
                 <NoSchedules name={subject} />
-              ) : answer || error ? (
+              ) : response || error ? (
                 "The schedules couldn't be read."
               ) : (
                 'Loading…'
@@ -147,7 +147,7 @@ function lastRunCell(row: LockSchedule): ComponentChildren {
   );
 }
 
-/** The next run may have started since the state was read. */
+/** Shows when the next run is due, or "now" if that time has passed since the state was read. */
 function NextRun({ of: { nextMs, state } }: { readonly of: Timing }): JSX.Element {
   const isDue = nextMs !== undefined && nextMs <= now.value && state !== 'late';
   return isDue ? <span>now</span> : <Moment ms={nextMs} />;
@@ -172,7 +172,7 @@ function durationCell({ tookMs }: RunRow): ComponentChildren {
 
 function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
   const { name } = row;
-  const { answer, error } = usePolling(
+  const { response, error } = usePolling(
     (signal) => read('runs', { name }, signal),
     [actionCount.value],
   );
@@ -202,12 +202,16 @@ function SchedulePage({ row }: { readonly row: ScheduleRow }): JSX.Element {
       <Table
         wraps
         columns={HISTORY}
-        rows={answer ?? []}
+        rows={response ?? []}
         id={({ id }) => id}
         open={open}
-        empty={answer ? "This schedule hasn't run yet, or its runs have been deleted." : 'Loading…'}
+        empty={
+          response ? "This schedule hasn't run yet, or its runs have been deleted." : 'Loading…'
+        }
       />
-      {answer?.length === RUNS_MAX && <p class="faint">Only the last {RUNS_MAX} runs are shown.</p>}
+      {response?.length === RUNS_MAX && (
+        <p class="faint">Only the last {RUNS_MAX} runs are shown.</p>
+      )}
     </>
   );
 }

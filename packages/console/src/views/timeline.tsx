@@ -19,15 +19,18 @@ const SPANS: Readonly<Record<string, number>> = {
 const ROW_HEIGHT = 30;
 const ROWS_MAX = 20;
 const TICKS = 5;
-/** With the margins of the page, in pixels. */
+/** The width in pixels of the column of holder names, plus the page's margins. */
 const NAMES_WIDTH = 200;
-/** With less room for each, the bars of a hot lock would blur into rows that seem to overlap. */
+/**
+ * The pixels to allow for each bar. With fewer, a busy lock's bars would blur together, and its
+ * holders would seem to overlap.
+ */
 const BAR_WIDTH = 10;
-/** The room that a digit of a token needs, in hundredths of a pixel. */
+/** The width of one digit in a bar's label, in hundredths of a pixel. */
 const DIGIT_WIDTH = 800;
 
 interface Scale {
-  /** The position of a time, in percent of the width. */
+  /** Converts a time to a position, as a percentage of the timeline's width. */
   readonly at: (ms: number) => number;
 }
 
@@ -198,7 +201,7 @@ function TenureBar(
   );
 }
 
-/** A cross where the holder's write was rejected, and a thin line to it from the end of its tenure. */
+/** Marks a rejected write with a cross, and connects it to the end of its holder's bar. */
 function RejectionMark(
   props: Scale & { readonly rejection: RejectedWrite; readonly bar: Bar },
 ): JSX.Element {

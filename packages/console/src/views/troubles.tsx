@@ -13,7 +13,11 @@ import { program } from '../api.ts';
 import { linkTo, linkToOrderingKey } from '../navigation.ts';
 import type { Page } from '../route.ts';
 
-/** A kind without a page has remedies. Each of its findings stands for many jobs or effects, so its title has no number. */
+/**
+ * The title of each kind of finding, and the page that it links to. Findings about jobs and effects
+ * have buttons instead of a page. Their titles don't get a count, because one finding can cover
+ * many jobs or effects.
+ */
 const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>> = {
   deadlock: ['Possible deadlock', 'queue'],
   'effect-in-doubt': ['Effects in doubt'],
@@ -69,7 +73,7 @@ function JobFinding({ text, error, note, remedies = [] }: Finding): JSX.Element 
   return (
     <>
       <p>{text}</p>
-      {/* An effect only reports its error's name here, and the generic one says nothing. */}
+      {/* For an effect, this is only the error's name, and a plain "Error" isn't useful. */}
       {error && error !== 'Error' && <code>{error}</code>}
       {note && <p class="note">{note}</p>}
       <div class="tools">

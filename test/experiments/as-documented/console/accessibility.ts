@@ -1,4 +1,7 @@
-/** Checks a page with axe-core, which the caller must have loaded into it, and looks for content that's too wide. */
+/**
+ * Checks a page with axe-core, which the caller must have loaded into it, and looks for content
+ * that's too wide.
+ */
 import type axe from 'axe-core';
 import type { Page } from 'playwright-core';
 import type { Context } from '../../../../scripts/experiment.ts';
@@ -7,7 +10,9 @@ import { DESKTOP } from './browser.ts';
 const PHONE = { width: 390, height: 800 };
 const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue, .wraps .row > span')].some((part) => part.scrollWidth > part.clientWidth)`;
 
-/** Returns the faults of the current view in each size and color scheme. */
+/**
+ * Returns the current view's accessibility and overflow problems, in each size and color scheme.
+ */
 export async function inspectView(
   { page, options }: Pick<Context, 'options'> & { readonly page: Page },
   view: string,

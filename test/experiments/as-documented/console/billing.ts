@@ -13,7 +13,7 @@ import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 
 const WORKER = fileURLToPath(new URL('worker.ts', import.meta.url));
 
-/** More than a page of the console, with ids as long as real ones. */
+/** Enough customers to fill more than one page of the console, with realistically long IDs. */
 export const CUSTOMERS = Array.from(
   { length: 120 },
   (_, at) => `customer-7f3a9c1e-52b4-4d0a-9e61-${String(at).padStart(12, '0')}`,

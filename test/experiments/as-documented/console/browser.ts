@@ -39,7 +39,7 @@ export async function openClient(
 
 export const MOUNT = { path: '/', authorize: () => true };
 
-/** Returns the address of a console for the backend at `url`. */
+/** Starts a console for the backend at `url`, and returns the console's URL. */
 export async function startConsole(context: Context, url: string): Promise<string> {
   return await listen(context, consoleHandler(await openClient(context, url), MOUNT));
 }

@@ -1,4 +1,7 @@
-/** Applications that mount the console behind a login: read-only at `/admin/locks`, and with actions at `/admin/control`. */
+/**
+ * Applications that mount the console behind a login: read-only at `/admin/locks`, and with actions
+ * at `/admin/control`.
+ */
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -23,7 +26,7 @@ const MOUNTS = { '/admin/locks': false, '/admin/control': true };
 const PROJECT = resolve('.cache/console');
 const STEP_MS_MAX = 300_000;
 
-/** Each returns its origin. */
+/** For each framework, a function that starts the application and returns its origin. */
 export const FRAMEWORKS: Readonly<
   Record<string, (context: Context, url: string) => Promise<string>>
 > = {
@@ -52,7 +55,7 @@ export const FRAMEWORKS: Readonly<
     return await app.listen({ host: '127.0.0.1', port: 0 });
   },
   next: startNext,
-  // The last one, because its adapter replaces the global `Request` and `Response`.
+  // Hono has to run last, because its adapter replaces the global `Request` and `Response`.
   async hono(context, url) {
     const app = new Hono().use(async (c, next) =>
       c.req.header('cookie') === LOGIN ? await next() : c.text('', 401),
@@ -114,7 +117,8 @@ async function buildNext(): Promise<void> {
 
 async function startNext({ scratch, cleanup }: Context, url: string): Promise<string> {
   await buildNext();
-  // As in a container, the server has only the files that the build has found.
+  // Run the standalone build from a separate folder, as a container would, so that the server only
+  // has the files that the build included.
   const folder = join(scratch, 'next');
   cpSync(join(PROJECT, '.next/standalone'), folder, { recursive: true, verbatimSymlinks: true });
   rmSync(join(PROJECT, 'node_modules/holdfast'), { recursive: true });

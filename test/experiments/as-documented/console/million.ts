@@ -61,7 +61,10 @@ export function listPages(): View[] {
   ];
 }
 
-/** Returns the median time from navigation until the data is on the page. Nothing is cached, in the browser or the handler. */
+/**
+ * Returns the median time from navigation until the data is on the page. Nothing is cached, in the
+ * browser or the handler.
+ */
 export async function timePage(
   page: Page,
   { address, route, selectors, stores }: View & { address: string; stores: Stores },
@@ -78,7 +81,10 @@ export async function timePage(
   return Math.round(times.sort((a, b) => a - b)[(LOADS - 1) / 2]!);
 }
 
-/** Playwright's own waits poll up to half a second apart, so the page has to take the time itself. */
+/**
+ * Returns a script that measures the load time inside the page, because Playwright's own waits only
+ * poll as often as every half second.
+ */
 function waitInPage(selectors: readonly string[]): string {
   return `new Promise((resolve, reject) => {
     const selectors = ${JSON.stringify(selectors)};

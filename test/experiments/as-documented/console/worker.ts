@@ -7,7 +7,7 @@ import { createHoldfast } from '../../../../packages/holdfast/src/database/postg
 
 const [connectionString, provider] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString });
-// The short TTL and time limit leave most of the allowed 10 s to the console. Retries would only delay the failures.
+// The console has 10 s to report a problem, so we use a short TTL and timeout, and don't retry.
 const holdfast = await createHoldfast(pool, { holder: 'worker-1', ttl: '3s', log: () => {} });
 
 const invoices = holdfast.defineJob(

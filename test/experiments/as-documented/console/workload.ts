@@ -21,7 +21,7 @@ export const EU = 'imports/customers/europe/2026-12-30';
 const US = 'imports/customers/america/2026-12-30';
 const TENANTS = Array.from({ length: 30 }, (_, at) => `tenant-${at}`);
 
-/** What the first screen must say, by the kind of finding. */
+/** The text that the overview must show for each kind of finding. */
 export const EXPECTED: Readonly<Record<string, readonly RegExp[]>> = {
   deadlock: [/europe.*?held by api-1/, /america.*?held by api-2/],
   'hot-lock': [/"inventory" changes hands/],
@@ -31,8 +31,11 @@ export const EXPECTED: Readonly<Record<string, readonly RegExp[]>> = {
 
 type Write = (grant: Grant | string, lock: string) => Promise<unknown>;
 
-/** For work that ends when its client closes. */
-const leave = (work: Promise<unknown>): void => void work.catch(() => {});
+/**
+ * Leaves a call running in the background, and ignores the error that it gets when its client
+ * closes.
+ */
+const leave = (call: Promise<unknown>): void => void call.catch(() => {});
 
 export async function startWorkload(context: Context, url: string) {
   const one = await openClient(context, url, { holder: 'api-1' });
@@ -42,7 +45,8 @@ export async function startWorkload(context: Context, url: string) {
   const repeat = async (locks: LockClient, name: string): Promise<void> => {
     for (; ; cycles++) await locks.withLock(name, () => pause(30));
   };
-  // Each leads one election and waits for the other, which is no deadlock.
+  // Each client leads one election and waits for the other one. That must not be reported as a
+  // deadlock.
   await Promise.all([one.election('mailer').campaign(), two.election('indexer').campaign()]);
   leave(one.election('indexer').campaign());
   leave(two.election('mailer').campaign());

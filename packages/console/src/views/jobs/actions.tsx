@@ -22,7 +22,10 @@ const SKIPS_HANDLER =
 
 type Start = ReturnType<typeof useAction>[1];
 
-/** The outcome stays visible after the last failed job is gone, and the buttons with it. */
+/**
+ * The buttons that retry or cancel all failed jobs. They disappear once no failed jobs are left,
+ * but the message about the last action stays.
+ */
 export function RepairAll(props: {
   readonly filter: Query;
   readonly isOffered: boolean;
@@ -47,7 +50,10 @@ export function RepairAll(props: {
   );
 }
 
-/** The page doesn't know whether any of the jobs would lose their payloads. If so, the handler rejects the action, and we ask again. */
+/**
+ * The button that cancels all failed jobs. If that would erase any payloads, the server rejects the
+ * action, and the button then asks the user to confirm erasing them.
+ */
 function CancelAll({
   filter,
   start,
@@ -76,7 +82,7 @@ function CancelAll({
       {...props}
       label="Cancel all failed"
       query={filter}
-      start={(work) => start(() => work().catch(askAgain))}
+      start={(send) => start(() => send().catch(askAgain))}
       warning="These jobs won't finish. To undo this, you'd have to retry them one at a time."
     />
   );
@@ -94,7 +100,7 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
     <div class="tools">
       {isOpen && !isInLine && !hasGivenUp && (
         <ActionButton
-          // A confirmation for one attempt must not stay open for the next one.
+          // Changing the key closes an open confirmation when the job moves on to another attempt.
           key={describeVersion(job)}
           label={labelRetry(job)}
           action={state === 'running' ? 'restart-job' : 'retry-job'}
@@ -111,7 +117,8 @@ export function Repair({ job }: { readonly job: JobReport }): JSX.Element {
       )}
       {isOpen && state !== 'cancelled' && (
         <ActionButton
-          // A pending handler keeps moving the job between waiting and running, which shouldn't close the confirmation.
+          // While `onFailure` is being retried, the job alternates between waiting and running.
+          // This key stays the same in both states, so that an open confirmation doesn't close.
           key={`cancel ${hasGivenUp ? 'gave-up' : state}`}
           label={hasGivenUp ? 'Cancel and skip onFailure' : 'Cancel the job'}
           action="cancel-job"

@@ -9,23 +9,26 @@ import { type Polled, usePolling } from '../../polling.ts';
 const POLL_MS = 5_000;
 /** The part of each bucket's width that its bar fills. */
 const BAR_WIDTH = 0.8;
-/** In percent, so that a single failure stays visible next to thousands of completed jobs. */
+/**
+ * A bar's minimum height in percent, so that one failure is visible next to thousands of completed
+ * jobs.
+ */
 const BAR_HEIGHT_MIN = 3;
 
-/** With an empty `name`, this covers all job types. */
+/** Polls the chart's data for one job type, or for all types if `name` is empty. */
 export function useActivity(name: string): Polled<JobActivity> {
   return usePolling((stop) => read('job-activity', { name }, stop), [actionCount.value], POLL_MS);
 }
 
 export function ActivityChart({
-  activity: { answer, error },
+  activity: { response, error },
 }: {
   readonly activity: Polled<JobActivity>;
 }): JSX.Element {
   return (
     <section class="card activity" aria-label="Recent activity">
-      {answer && <Activity {...answer} />}
-      {!answer && !error && <p class="faint">Loading…</p>}
+      {response && <Activity {...response} />}
+      {!response && !error && <p class="faint">Loading…</p>}
       {error && <p role="alert">Couldn't update the chart: {error.message}</p>}
     </section>
   );

@@ -17,7 +17,8 @@ export function Jobs(): JSX.Element {
   const { subject, query = {} } = route.value;
   const { name = '', orderingKey = '', parentName = '', parentId = '' } = query;
   if (subject !== '' && name !== '') return <JobPage key={name} name={name} id={subject} />;
-  // An ID or an ordering key only identifies jobs together with their type, so without one we have to search for it.
+  // IDs and ordering keys are only unique within a job type. If the route doesn't name a type,
+  // search all of them.
   const search = query.search || subject || (name === '' && orderingKey);
   if (search) return <SearchResults key={search} text={search} />;
   const filter = { name, orderingKey, parentName, parentId };
@@ -36,7 +37,7 @@ function AllJobs({ filter }: FilterProps): JSX.Element {
     <>
       <div class="page-heading">
         <h1>Jobs {summary && <small>{countNoun(summary.workers, 'worker')}</small>}</h1>
-        <TypeSelect selected={filter.name} types={activity.answer?.types ?? []} />
+        <TypeSelect selected={filter.name} types={activity.response?.types ?? []} />
         <SearchBox text="" />
       </div>
       <ActivityChart activity={activity} />
@@ -101,7 +102,7 @@ function TabbedJobs({ filter }: FilterProps): JSX.Element {
     (stop) => read('job-counts', filter, stop),
     [actionCount.value],
     FAST_POLL_MS,
-  ).answer;
+  ).response;
   const hasFailed = Boolean(counts?.failed);
   return (
     <>

@@ -70,7 +70,7 @@ export function JobPage({ name, id }: JobId): JSX.Element {
     [actionCount.value],
     FAST_POLL_MS,
   );
-  const { answer: job } = polled;
+  const { response: job } = polled;
   return (
     <>
       <DetailHeading list="jobs">

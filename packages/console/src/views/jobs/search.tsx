@@ -27,7 +27,7 @@ export function SearchBox({ text }: { readonly text: string }): JSX.Element {
 }
 
 export function SearchResults({ text }: { readonly text: string }): JSX.Element {
-  const { answer, error } = usePolling(
+  const { response, error } = usePolling(
     (stop) => read('job-search', { search: text }, stop),
     [actionCount.value],
   );
@@ -38,10 +38,10 @@ export function SearchResults({ text }: { readonly text: string }): JSX.Element 
         <SearchBox text={text} />
       </div>
       <p class="links">
-        {answer && <span>{describeMatches(answer, text)}</span>}{' '}
+        {response && <span>{describeMatches(response, text)}</span>}{' '}
         <a href={linkTo('jobs')}>Clear the search</a>
       </p>
-      {answer?.typesWithKey.map((name) => (
+      {response?.typesWithKey.map((name) => (
         <p key={name} class="links">
           <a href={linkToOrderingKey(name, text)}>
             Browse the {name} jobs with this ordering key by state
@@ -49,7 +49,7 @@ export function SearchResults({ text }: { readonly text: string }): JSX.Element 
         </p>
       ))}
       <JobTable
-        polled={{ answer: answer && { items: answer.items, next: undefined }, error }}
+        polled={{ response: response && { items: response.items, next: undefined }, error }}
         empty="No jobs found. To find an older job, enter its whole ID or ordering key. Finished jobs are deleted after their retention period."
       />
     </>

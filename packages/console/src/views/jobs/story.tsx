@@ -1,6 +1,6 @@
 /**
- * Tells a job's story from what its row records: when it was enqueued, its last attempts, and its effects. Commits aren't recorded
- * individually, so that step doesn't have a time.
+ * Tells a job's story from what its row records: when it was enqueued, its last attempts, and its
+ * effects. Commits aren't recorded individually, so that step doesn't have a time.
  */
 import type { ComponentChildren, JSX } from 'preact';
 import type { JobHistory } from '../../../../holdfast/src/model/job-browser.ts';
@@ -14,7 +14,10 @@ import { listStatusSteps, type Step } from './status.tsx';
 type TimedStep = Step & { readonly sortMs: number };
 type Attempt = JobHistory['recentAttempts'][number];
 
-/** The last step of the story says that a job is running or has completed, so those attempts only say when they started. */
+/**
+ * The label for each attempt's outcome. Running and completed attempts only say "started," because
+ * the story's last step already gives the job's state.
+ */
 const OUTCOMES: Readonly<Record<Attempt['outcome'], readonly [text: string, tone?: Step['tone']]>> =
   {
     running: ['started'],
@@ -97,7 +100,10 @@ function listEvents(job: JobHistory): TimedStep[] {
   ];
 }
 
-/** When the job became due for its first attempt. Anything that makes it due again overwrites that time. */
+/**
+ * Returns when the job was due for its first attempt, if that's still known. The stored due time is
+ * overwritten whenever the job becomes due again.
+ */
 function findFirstDueTime({
   attempts,
   lastDueAtMs,

@@ -36,7 +36,7 @@ export function JobTable(props: {
   readonly polled: Polled<ReportPage<ListedJob>>;
   readonly empty: ComponentChildren;
 }): JSX.Element {
-  const hasKeys = props.polled.answer?.items.some((job) => job.orderingKey !== undefined);
+  const hasKeys = props.polled.response?.items.some((job) => job.orderingKey !== undefined);
   const columns = COLUMNS.filter((column) => hasKeys || column !== ORDERING_KEY);
   return <PagedTable {...props} columns={columns} open={linkToJob} />;
 }
@@ -72,7 +72,10 @@ function whenCell({ state, dueAtMs, startedAtMs, updatedAtMs }: ListedJob): Comp
   );
 }
 
-/** How long the last attempt took, or has been running. In the other states, the row doesn't say when the attempt stopped. */
+/**
+ * Formats the duration of the last attempt of a running, completed, or failed job. For other jobs,
+ * we don't know when the attempt stopped.
+ */
 export function formatAttempt(job: JobReport): string | undefined {
   const { state, startedAtMs, updatedAtMs } = job;
   // Running `onFailure` overwrites the job's start time.

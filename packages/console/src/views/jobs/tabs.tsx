@@ -54,7 +54,10 @@ export function StateTabs(props: {
   );
 }
 
-/** The survey counts each type's unfinished jobs exactly, though less often, so it can replace a capped count. */
+/**
+ * Formats a count that hit its limit. For unfinished jobs, we can often show the survey's count
+ * instead, which is exact but updated less often.
+ */
 function formatCapped(state: JobState, { name, orderingKey, parentName }: Query): string {
   const exact = (survey.value?.database?.names ?? [])
     .filter((type) => !orderingKey && !parentName && type.name === (name || type.name))
