@@ -12,6 +12,7 @@ import { installed } from '#support/servers/daemon.ts';
 import { type Postgres, postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
 import { within } from '#support/waiting.ts';
+import { connect } from '../src/client/client.ts';
 import { createHoldfast } from '../src/database/postgres/index.ts';
 
 const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
