@@ -75,7 +75,7 @@ describe.skipIf(!installed(...postgresCommands, 'redis-server'))('the quick star
     {
       locks: 'PostgreSQL',
       program: SERVICE,
-      polls: "(select id, value::bigint as token from events where kind = 'poll')",
+      polls: "(select id, value::bigint as token from activity where kind = 'poll')",
     },
     {
       locks: 'Redis',
@@ -105,8 +105,8 @@ describe.skipIf(!installed(...postgresCommands, 'redis-server'))('the quick star
 
   test('can start twice at once, commits the job and each report once, and runs again after a crash', async () => {
     const { start, query } = await setUp(SAMPLES.join(''));
-    const reports = "events where kind = 'report'";
-    const readWelcomes = "select value from events where kind = 'welcome'";
+    const reports = "activity where kind = 'report'";
+    const readWelcomes = "select value from activity where kind = 'welcome'";
     const pair = [start(), start()];
     const hasReports = () => query(`select count(distinct value) > 1 from ${reports}`);
     await expect.poll(hasReports, { timeout: 30_000, interval: 500 }).toBe('t');

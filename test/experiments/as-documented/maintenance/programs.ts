@@ -74,8 +74,8 @@ function readReadme(): Program {
     args: ['app.mjs'],
     ordinaryOutput: /^(Only one process|Leading with|Report for) /,
     counters: {
-      polls: countRows("events where kind = 'poll'"),
-      reports: countRows("events where kind = 'report'"),
+      polls: countRows("activity where kind = 'poll'"),
+      reports: countRows("activity where kind = 'report'"),
     },
   };
 }
