@@ -12,6 +12,7 @@ const VIEWED = [
   'guides/why-fencing',
   'reference/commands',
   'benchmarks',
+  'guides/setup',
   'examples/seats/index',
   'reference/api/holdfast',
   'reference/api/types/Holdfast',
