@@ -1,6 +1,6 @@
 -- A million jobs, as a busy shop would have them after a day: mostly completed, with a backlog, and a few that failed.
 
--- The same hash as `toKey`.
+-- Computes a row's key with the same hash that the library's `toKey` uses.
 create function pg_temp.to_key(variadic parts text[]) returns uuid language sql immutable as $$
   select overlay(overlay(left(encode(sha256(string_agg(convert_to(part, 'utf8'), '\x00'::bytea order by at)), 'hex'), 32)
     placing '4' from 13) placing '8' from 17)::uuid
@@ -63,5 +63,7 @@ from holdfast_guard.jobs where name = 'charge-invoice';
 -- These workers only exist as rows, so the backlog stays as it is.
 insert into holdfast_guard.workers (key, namespace, holder, names, expires_at)
 select pg_temp.to_key('worker', n::text), '', 'worker-' || n,
-  '["send-email","sync-account","deliver-webhook","resize-image","charge-invoice"]', now() + interval '1 day'
-from generate_series(1, 3) as n;
+  json_agg(json_build_object('name', name, 'isSchedule', false, 'hasFailureHandler', false))::text, now() + interval '1 day'
+from generate_series(1, 3) as n,
+  unnest(array['send-email', 'sync-account', 'deliver-webhook', 'resize-image', 'charge-invoice']) as name
+group by n;
