@@ -7,7 +7,7 @@ import { execFileSync } from 'node:child_process';
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Examples run this file from a bundle, and benchmarks from a compiled copy. */
+/** The repository root, even if this file runs from a bundle or a compiled copy in `.cache/`. */
 const ROOT = new URL('..', import.meta.url).pathname.replace(/\.cache\/(bench\/)?$/, '');
 const FOLDER = join(ROOT, '.cache/bundled');
 const bundles = new Map<string, string>();

@@ -41,7 +41,7 @@ async function runWithCleanup(
         .then(step)
         .catch((error: unknown) => console.error('Cleanup failed:', error));
     }
-    // Processes that were just killed may still have written a file.
+    // Retry the removal, because a process that was just killed may still create a file.
     await rm(scratch, { recursive: true, force: true, maxRetries: 10 });
   };
   const interrupt = (): void => void cleanUp().finally(() => process.exit(130));

@@ -18,7 +18,7 @@ export function findDeadLinks(files: ReadonlyMap<string, string>): string[] {
   const isAlive = ({ protocol, pathname, hash }: URL): boolean => {
     if (protocol !== 'file:') return true;
     const text = files.get(decodeURIComponent(pathname).replace(/\/$/, '/index.html'));
-    // The simulator has routes such as `#/run`.
+    // Ignore fragments such as `#/run`, which are simulator routes rather than anchors.
     const id = decodeURIComponent(hash.replace(/^#(\/.*)?/, ''));
     return text !== undefined && (id === '' || text.includes(` id="${id}"`));
   };

@@ -73,9 +73,9 @@ export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
 }
 
 /**
- * Shows how long a lock had been held at `atMs`, when it was last read. It doesn't count up to the
- * present, because the lock may have been released since. If we don't know when the lock was
- * granted, it counts from when it was requested, and shows that as an upper bound.
+ * Shows how long a lock had been held when we last read it (`atMs`). The value doesn't keep
+ * counting, because the lock may have been released since. If the grant time is unknown, it shows
+ * the time since the request as an upper bound.
  */
 export function HeldFor({
   lockRequest,

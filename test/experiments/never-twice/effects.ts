@@ -1,10 +1,10 @@
 /**
- * A process charges a customer through an HTTP provider, with default settings and no lock backend.
- * It's killed or paused at each step while another process takes over. Fleets of workers also go
- * through the faults in `jobs/charge-cases.ts`.
+ * Checks that `job.effect` never charges a customer twice, with default settings and no lock
+ * backend. A process that calls an HTTP provider is killed or paused at each step, and another
+ * takes over. Fleets of workers also go through the faults in `jobs/charge-cases.ts`.
  *
- * Nobody may be charged twice. An effect may be in doubt only if neither a live process nor the
- * database has its response, and never if it has an idempotency key or `recover`.
+ * An effect may only end up in doubt if its response was lost everywhere. An effect with an
+ * idempotency key or `recover` must never end up in doubt.
  *
  * The control is the same job without `job.effect`. Two more controls show faults that only an
  * idempotency key protects against.

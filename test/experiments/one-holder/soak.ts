@@ -1,19 +1,18 @@
 /**
- * Runs an application with locks, a leader, schedules, and jobs under the faults from
- * `prove chaos`, constantly using new names. Nothing may be lost, duplicated, or leaked. The heap
- * and the backend may grow by at most 20% between the middle and last thirds of the run. We measure
- * the heap in a fourth process, which is paused like the others but never killed.
+ * Looks for leaks by running an application for a long time under the faults from `prove chaos`. It
+ * uses locks, a leader, schedules, and jobs, and keeps using new names.
  *
- * Faults that lose data would also hide leaks in the backend, so they only happen in the first
- * sixth of the run. On PostgreSQL, a transaction then stays open for the second sixth, which stops
- * `vacuum` from removing dead rows.
+ * Nothing may be lost or duplicated. The heap and the backend may grow by at most 20% from the
+ * middle third of the run to the last. We measure the heap in a process that's never killed.
+ *
+ * Faults that lose data would hide leaks, so they stop after the first sixth of the run. On
+ * PostgreSQL, we then block `vacuum` for another sixth by keeping a transaction open.
  *
  * PostgreSQL and Redis run concurrently unless you pick one with `--backend`. A long run takes 30
- * minutes unless you pass `--seconds`. A short run injects each fault once, and reports sizes
- * without checking them, because histories and tables take minutes to reach their limits.
+ * minutes unless you pass `--seconds`. A short run injects each fault once and doesn't check
+ * growth, because histories and tables take minutes to reach their full size.
  *
- * Control: the same application runs without faults but never releases its order locks, so the heap
- * and the backend must grow.
+ * The control has no faults but never releases its order locks, so the heap and backend must grow.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';

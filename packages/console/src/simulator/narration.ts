@@ -120,7 +120,7 @@ function describeEntry(run: Run, { member, fromMs, token }: MemberPeriod): Omit<
   const former = run.overlaps.find((overlap) => overlap.fromMs === fromMs)?.members[0];
   if (former === undefined) return { tone: 'routine', text: `${name} gets ${lock}${withToken}` };
   const text = `${name} takes over${withToken}, but ${formatMember(former)} still thinks it has ${lock}`;
-  // Without a token, nothing can tell the two holders apart.
+  // Overlapping holders count as harmful if there's no token to tell them apart.
   return { tone: token === undefined ? 'harm' : 'change', text };
 }
 

@@ -30,7 +30,7 @@ calm.addEventListener('change', () => {
   isCalm.value = calm.matches;
 });
 
-/** The playback position, or `undefined` while the run is still at the moment where it opened. */
+/** The playback position, or `undefined` if it hasn't moved since the run was opened. */
 const movedMs = signal<number | undefined>(undefined);
 const positionMs = computed(() => movedMs.value ?? recording.value?.opensAtMs ?? 0);
 export const sentence = computed(() =>
@@ -43,10 +43,7 @@ export const nowMs = computed(() =>
 const holds = computed(
   () => recording.value?.periods.filter(({ state }) => state === 'holds') ?? [],
 );
-/**
- * The current hold on the lock. If several overlap, it's the newest, and if the lock is free, it's
- * the next one.
- */
+/** The newest period of holding the lock that's in progress, or else the next one to start. */
 export const hold = computed(() => {
   const atMs = nowMs.value;
   const isPresent = ({ fromMs, toMs }: Period): boolean => fromMs <= atMs && atMs < toMs;
@@ -175,7 +172,7 @@ function writeAddress(): () => void {
 const openings = signal(0);
 /** Identifies the run to simulate. It doesn't change when the reader zooms or selects a member. */
 const simulated = computed(() => formatRun({ ...state.value, selected: [], spanMs: 0 }, undefined));
-/** Playback waits for the simulation, so that the reader sees a new fault from the start. */
+/** True while the run is being simulated. Playback waits, so the reader can't miss a new fault. */
 const isSimulating = signal(false);
 
 function simulate(): () => void {

@@ -100,7 +100,7 @@ function Hop(props: {
   const { portX, pixelsPerMs } = axis;
   const frameWidth = JUMBO_FRAME_MS * pixelsPerMs;
   const tokenX = portX - Math.max(0, waitMs - elapsedMs) * pixelsPerMs;
-  // Besides the queued frames, one more is partway out of the port.
+  // Draw one extra frame ahead of the token, for the frame that the port is already sending.
   const lefts = [
     ...Array.from({ length: framesAhead + 1 }, (_, i) => tokenX + i * frameWidth),
     ...Array.from({ length: framesBehind }, (_, i) => tokenX - TOKEN_WIDTH - (i + 1) * frameWidth),

@@ -25,10 +25,7 @@ export interface System {
   readonly title: string;
   readonly statement: string;
   readonly variants: readonly Variant[];
-  /**
-   * Whether each variant decides if there's a guard. If so, the reader can't turn the guard on or
-   * off.
-   */
+  /** True if the variant determines whether there's a guard, so the reader can't toggle it. */
   readonly decidesGuard?: boolean;
 }
 
@@ -50,7 +47,7 @@ export const OPENING: System = {
   ],
 };
 
-/** In the browser, you can also choose the number of members. */
+/** The `algorithms` scenario, extended so that the reader can choose the number of members. */
 const ALGORITHMS: System = {
   ...algorithms,
   variants: algorithms.variants.map((variant) => {

@@ -108,7 +108,7 @@ const COLUMNS: readonly Column<Queue>[] = [
   },
 ];
 
-/** The badge comes first, because a long name is cut off at its end. */
+/** Puts the Deadlock badge before the name, so that truncating a long name can't hide it. */
 function nameCell({ name }: Queue): ComponentChildren {
   return (
     <>

@@ -171,7 +171,7 @@ function Stat(props: {
   readonly name: string;
   readonly value: number;
   readonly isAlarming?: boolean;
-  /** Whether the real number may be higher. */
+  /** True if the count is incomplete, so the real number may be higher. */
   readonly isPartial?: boolean;
   readonly page: Page;
   readonly query?: Query;

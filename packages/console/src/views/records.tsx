@@ -112,7 +112,7 @@ export function jsonCell(value: unknown): ComponentChildren {
   return <LongText text={JSON.stringify(value, null, 2)} />;
 }
 
-/** Scrolls if the text is long, so it has to be reachable with the keyboard. */
+/** A scrollable box for long text. It's focusable, so that the keyboard can scroll it. */
 export function LongText({ text }: { readonly text: string }): JSX.Element {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: Some browsers only scroll a focusable element with the keyboard.

@@ -114,7 +114,7 @@ function Deciding({ effect }: EffectProps): JSX.Element {
   );
 }
 
-/** The response field has no name, so a browser can never put its value in a URL. */
+/** The form that resolves an effect. Its response field has no `name`, to keep it out of URLs. */
 function DecisionForm({
   effect,
   onDecide,

@@ -9,8 +9,7 @@ import { printInBackground, printMessage } from './output.ts';
 import { isDirectory, isPostgres } from './stores.ts';
 
 /**
- * Longer than the library's default, because a command can load the machine enough to delay lease
- * renewals.
+ * The CLI's default TTL is longer than the library's, because a heavy command can delay renewals.
  */
 const TTL = '30s';
 export const TTL_OPTION = [
@@ -30,9 +29,7 @@ const DRIFT = 0.1;
  */
 const DIRECTORY_WAIT = '10m';
 
-/**
- * For commands that run as services. After a power outage, they may start before the server does.
- */
+/** The timeout for services, which may start before their server does after a power outage. */
 export const WAIT_FOREVER = '3650d';
 
 export interface ClientValues {
@@ -144,8 +141,8 @@ function withFullPaths(url: string): string {
 }
 
 /**
- * Doesn't depend on the working directory, so that cron jobs and shell commands share the same
- * locks.
+ * Returns the default lock directory. It doesn't depend on the working directory, so cron jobs and
+ * shell commands share the same locks.
  */
 function userDirectory(): string {
   try {

@@ -5,7 +5,7 @@ import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
 import { print, printDocument } from './output.ts';
 
-/** The timeout is short because someone is waiting at the prompt. */
+/** How long to wait for lock names. It's short because someone is waiting at the prompt. */
 const MS_MAX = 2_000;
 /** Arguments with these names complete to the locks that are currently held. */
 const LOCK_ARGUMENTS = ['lock', 'election', 'prefix'];

@@ -13,7 +13,7 @@ async function main(args: readonly string[]): Promise<number> {
   if (/^--(?!help$|version$)/.test(args[0] ?? '')) {
     throw invalidArgument(`Options go after the command, as in: holdfast COMMAND ${args[0]} …`);
   }
-  // A pending request isn't enough to keep the process alive.
+  // Keep the process alive until the command finishes, which a pending request alone doesn't do.
   refProcess();
   try {
     // The supervisor is internal and has no arguments, so we skip the parser to start it faster.
@@ -33,11 +33,11 @@ function ensureNoPasswords(args: readonly string[]): void {
 }
 
 /**
- * Printing ignores errors. Without this, a command would succeed even if its output was lost, for
- * example to a full disk.
+ * Fails the command if its output couldn't be written, for example to a full disk. The print
+ * functions ignore such errors.
  */
 function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
-  // The reader, such as `head`, has closed the pipe.
+  // A closed pipe isn't a failure. It only means that the reader, such as `head`, is done.
   if (code === 'EPIPE') return;
   printMessage(`holdfast: Couldn't write the output: ${message}`);
   process.once('exit', () => {

@@ -11,7 +11,7 @@ import { decideRetry, initialRetryState, type RetryPolicy } from './retry.ts';
 import { type Body, type Request, Round } from './round.ts';
 import { type Result, unwrap, WAIT_MS } from './transaction.ts';
 
-/** The results that `transact` leaves to its caller. It throws errors, and deals with the other obstacles itself. */
+/** The results that `transact` returns. It turns all others into a retry or an error. */
 export type Outcome<T> = Extract<Result<T>, { kind: 'committed' | 'lock-busy' | 'row-mismatch' }>;
 
 export async function transact<T>(

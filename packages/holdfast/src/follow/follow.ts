@@ -90,7 +90,7 @@ export async function follow<T>(
       hasStarted = true;
       const running = call.inHoldSpan(() => run(host, call, { grants, callback, subjectSignal }));
       predecessors.track(grants, running);
-      // The next attempt needs the lock, even if this one's callback hangs.
+      // Stop waiting if a job's attempt is aborted, so that the next attempt can get the lock.
       return await abortable(running, attempt && subjectSignal);
     });
   } catch (error) {

@@ -98,7 +98,7 @@ export class PostgresFollowing implements Following {
 
   /** Runs a guarded transaction's callback, watching for writes that bypass its `tx`. */
   watch<T>(transaction: Transaction, callback: () => T): T {
-    // While the guard is opening, the only callbacks are its own probes.
+    // There's nothing to watch while the guard is opening, because it only runs its own probes.
     if (!this.#bypasses) return callback();
     const rule = this.#bypasses.createRule(this.#database, transaction);
     return runInScope({ rules: [...listRules(currentScope(), 'fence'), rule] }, callback);

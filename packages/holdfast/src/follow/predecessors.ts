@@ -16,8 +16,8 @@ interface Run {
   readonly grant: LockGrant;
   readonly ended: Promise<unknown>;
   /**
-   * When successors stop waiting. They share one deadline, because each holds the lock while it
-   * waits, which blocks other processes.
+   * When successors stop waiting for this callback. They share one deadline, because each holds the
+   * lock while it waits, which blocks other processes.
    */
   waitUntilMs?: number;
   isReported?: boolean;

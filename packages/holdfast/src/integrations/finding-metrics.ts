@@ -11,7 +11,7 @@ import { ADVICE } from '../operator/diagnosis/findings.ts';
 import { fromDatabaseSchedule } from '../operator/schedule-rows.ts';
 import { findStores, type Stores } from '../operator/stores.ts';
 
-/** This stays well below the usual scrape timeout. */
+/** How long a scrape waits for the stores. It's well below the usual scrape timeout. */
 const WAIT_MS = 4_000;
 const UNFINISHED = ['delayed', 'waiting', 'running', 'in-doubt', 'failed'] as const;
 const SCHEDULE_STATES = ['waiting', 'running', 'paused', 'late'] as const;

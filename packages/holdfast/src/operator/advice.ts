@@ -141,7 +141,7 @@ export function describeState({ state, isStalled, failureHandler }: JobReport): 
   return isStalled ? 'stalled' : state;
 }
 
-/** Such as `onFailure failed: Error: no such table`. It's undefined unless the handler is pending or has failed. */
+/** Describes a pending or failed `onFailure` handler, as in `onFailure failed: Error: timeout`. */
 export function describeHandler({
   failureHandler,
   failureHandlerError,
@@ -152,7 +152,7 @@ export function describeHandler({
   return error ? `onFailure is being retried${error}` : 'onFailure is pending';
 }
 
-/** A handler doesn't have to report 100% before it returns, so a completed job's last percentage would only mislead. */
+/** Returns a job's progress, unless it has completed. Its last report may be less than 100%. */
 export function findProgress({ state, progress }: JobReport): number | undefined {
   return state === 'completed' ? undefined : progress;
 }
@@ -171,7 +171,7 @@ export function describeCause(job: JobReport): string | undefined {
     : `waiting for the effect "${effect}"`;
 }
 
-/** Such as `5 failed, 20 waiting`. */
+/** Formats job counts, as in `5 failed, 20 waiting`. */
 export function describeCounts(counts: JobCounts): string {
   return JOB_STATES.flatMap((state) => (counts[state] ? `${counts[state]} ${state}` : [])).join(
     ', ',

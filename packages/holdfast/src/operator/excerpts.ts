@@ -19,7 +19,7 @@ export function excerptIfLarge(value: unknown): Excerpt | undefined {
   return { text: `${json.slice(0, EXCERPT_LENGTH).toWellFormed()}…`, sizeBytes };
 }
 
-/** Such as `4.0 MiB` or `70 KiB`. */
+/** Formats the size of the whole value, as in `4.0 MiB` or `70 KiB`. */
 export function formatSize({ sizeBytes }: Excerpt): string {
   const kibibytes = Math.round(sizeBytes / 1_024);
   return kibibytes < 1_024 ? `${kibibytes} KiB` : `${(kibibytes / 1_024).toFixed(1)} MiB`;

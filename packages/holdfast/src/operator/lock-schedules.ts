@@ -39,7 +39,7 @@ export function withState(
   return { ...record, state: !isHeld && lastRun.startedAtMs < lateBeforeMs ? 'late' : 'running' };
 }
 
-/** Such as `2027-01-01T03:00:00.000Z failed on web-1 after 12 ms: Error: no paper`. */
+/** Describes the last run: `2027-01-01T03:00:00.000Z failed on web-1 after 12 ms: Error: oops`. */
 export function describeLastRun({ lastRun, state: scheduleState }: LockSchedule): string {
   if (!lastRun) return 'no runs yet';
   const { scheduledAtMs, state, holder, attempt, startedAtMs, endedAtMs, error } = lastRun;

@@ -1,10 +1,8 @@
 /**
- * Injects a fault at each step of a job that fails with an error, a timeout, or a crash under
- * `atMostOnce`. The steps run from the handler's error to the commit of `onFailure`, whose write
- * must commit exactly once.
+ * Checks that the write in a job's `onFailure` handler commits exactly once. Jobs fail by throwing,
+ * timing out, or crashing under `atMostOnce`. We then inject a fault at each step that follows.
  *
- * The control makes the same write in a `catch` block. It repeats the write if its worker dies
- * before the failure is recorded, and loses the write if its worker dies inside the handler.
+ * The control makes the same write in a `catch` block, where a crash can duplicate it or lose it.
  */
 import assert from 'node:assert/strict';
 import type { FailingExport } from './application.ts';

@@ -78,7 +78,7 @@ function whenCell({ state, dueAtMs, startedAtMs, updatedAtMs }: ListedJob): Comp
  */
 export function formatAttempt(job: JobReport): string | undefined {
   const { state, startedAtMs, updatedAtMs } = job;
-  // Running `onFailure` overwrites the job's start time.
+  // Once `onFailure` has run, the attempt's duration is unknown, because it resets the start time.
   if (startedAtMs === undefined || job.failureHandler) return undefined;
   if (state === 'running') return formatElapsed(now.value - startedAtMs);
   if (state !== 'completed' && state !== 'failed') return undefined;

@@ -87,10 +87,7 @@ async function examine(stores: CommandStores): Promise<Finding[]> {
   ];
 }
 
-/**
- * Returns the findings, plus the client if the backend works. Without a backend, there are no
- * findings.
- */
+/** Checks the lock backend, if there is one. Returns the findings, plus a client if it works. */
 async function checkBackend(
   stores: CommandStores,
 ): Promise<{ locks?: LockClient; findings: Finding[] }> {

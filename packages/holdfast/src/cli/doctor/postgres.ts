@@ -55,7 +55,7 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
   }
 }
 
-/** Both statements go in one message, so they share a transaction and leave no setting behind on a pooler's connection. */
+/** Pins the search path in the select's own transaction, so it can't leak through a pooler. */
 async function read<Row>(connection: PgClient, select: string): Promise<Row[]> {
   const results = await connection.query(`${PIN_SEARCH_PATH}; ${select}`);
   return results.at(-1)!.rows as Row[];

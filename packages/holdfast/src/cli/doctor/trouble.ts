@@ -67,7 +67,7 @@ function describeCalm({ locks, jobs }: Diagnosis, { namespace }: CommandStores):
 }
 
 function describeGap({ store, text, error }: Gap): Finding {
-  // A user may be allowed to acquire some locks without being allowed to list all of them.
+  // Just warn, because a user may be allowed to acquire locks but not to list them all.
   if (store === 'backend') return warning('activity', text, NAME_NAMESPACE);
   return fault(
     'jobs',

@@ -25,11 +25,11 @@ const TERMINAL_MODE =
 
 const STTY_MS_MAX = 10_000;
 const CLOSE_MS_MAX = 10_000;
-/** Long enough for the previous guard to shut down. */
+/** How long to wait for the previous guard to shut down and unlock the device. */
 const LOCK_MS_MAX = 2 * CLOSE_MS_MAX;
 /**
- * A controlling terminal could kill this process with a signal, and a blocking read would keep it
- * from exiting.
+ * `O_NOCTTY` keeps a terminal from killing this process with a signal, and `O_NONBLOCK` keeps a
+ * pending read from preventing its exit.
  */
 const OPEN_FLAGS = constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK;
 /** We have to poll, because Node.js can't wait for an arbitrary device to become ready. */
@@ -120,7 +120,7 @@ async function closeSocket(socket: Socket): Promise<void> {
   socket.end().resume();
   await waitAtMost(systemClock, CLOSE_MS_MAX, closed);
   if (socket.destroyed && !socket.errored) return;
-  // Unix sockets can't be reset.
+  // Reset the connection if possible. A Unix socket (no remote port) can only be destroyed.
   if (socket.remotePort === undefined || socket.destroyed) socket.destroy();
   else socket.resetAndDestroy();
   throw new HoldfastError(
@@ -144,8 +144,8 @@ function openFile(path: string, delimiter: number | undefined): Device {
 }
 
 /**
- * Opens a separate file descriptor, because Node.js switches a child process's input to blocking
- * mode.
+ * Configures a terminal with `stty`. It gets its own file descriptor, because Node.js switches a
+ * child process's input to blocking mode.
  */
 function setTerminalMode(path: string): void {
   const fd = openSync(path, OPEN_FLAGS);

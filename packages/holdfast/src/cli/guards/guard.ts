@@ -166,7 +166,7 @@ function httpGuard(values: typeof http.values, common: Common): Promise<Running>
   });
 }
 
-/** `PUT,POST /seats/* seats single-use` */
+/** Parses a `--route` value, such as `PUT,POST /seats/* seats single-use`. */
 function parseRoute(text: string): HttpRoute {
   const [methods = '', path = '', resource = '', ...rest] = text.trim().split(/\s+/);
   const rule = rest.join(' ');
@@ -179,7 +179,7 @@ function parseRoute(text: string): HttpRoute {
     const text = `--route requires a fixed lock name, got "${resource}". For one lock per path, call guardProxy from your own code.`;
     throw invalidArgument(text);
   }
-  // Routes are compared with the decoded path.
+  // Decode the pattern, because it's matched against the decoded request path.
   const glob = decode(path);
   if (!isPlain(glob.replaceAll('*', 'x')) || path.includes('/:')) {
     const text = `--route ${path} would never match a request. Use * for the parts that vary, and leave out the query string.`;

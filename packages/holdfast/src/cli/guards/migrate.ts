@@ -90,8 +90,8 @@ function urlIn(variable: string): string {
 }
 
 /**
- * A URL in the arguments bypasses the proxy, because the shell expands `$DATABASE_URL` before we
- * can replace it.
+ * Rejects a database URL in the command's arguments, because it would bypass the proxy. The shell
+ * expands `$DATABASE_URL` before we can point that variable at the proxy.
  */
 function ensureNoUrlArgument(program: readonly string[]): void {
   if (!program.some((word) => /postgres(ql)?:\/\//.test(word))) return;

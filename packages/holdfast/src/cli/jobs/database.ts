@@ -54,7 +54,7 @@ export class CommandDatabase {
 
   async #openService(): Promise<JobOperations | undefined> {
     this.#connection ??= await connectTo(this.#url);
-    // If the connection opened after the command gave up, it would keep the process from exiting.
+    // Close a connection that opened after the command gave up, or the process couldn't exit.
     if (this.#isClosed) {
       await this.close();
       throw new HoldfastError('closed', 'The command has already finished.');

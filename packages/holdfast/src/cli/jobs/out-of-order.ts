@@ -11,7 +11,7 @@ export const INCLUDE_ORDERED_OPTION = [
   'Confirm that a job with an ordering key may run again, even though newer jobs with that key may already have run',
 ] as const;
 
-/** Call this before changing anything. */
+/** Warns that ordered jobs may run out of order. Call this before changing any jobs. */
 export function warnIfIncluded(includeOrdered: boolean | undefined): void {
   if (includeOrdered)
     printMessage(`holdfast: Including jobs with an ordering key. ${OUT_OF_ORDER}`);

@@ -90,7 +90,7 @@ export function formatCommand(
   // command will pick it up anyway.
   if ([values.database, values.url].includes(databaseUrl)) options.push('--database', databaseUrl!);
   if (namespace) options.push('--namespace', namespace);
-  // IDs are arbitrary, so one could look like an option.
+  // If an ID starts with a dash, put it after `--` so that it isn't parsed as an option.
   const all = words.some((word) => word.startsWith('-'))
     ? [...options, '--', ...words]
     : [...words, ...options];

@@ -108,7 +108,7 @@ export class CommandStores implements Stores, AsyncDisposable {
       return locks;
     } catch (error) {
       this.#client = undefined;
-      // A PostgreSQL database may store jobs without storing any locks.
+      // A missing lock backend is fine in the job database, which doesn't have to store locks.
       if (url === this.databaseUrl && HoldfastError.is(error, 'not-found')) return undefined;
       throw error;
     }
@@ -121,8 +121,8 @@ export class CommandStores implements Stores, AsyncDisposable {
     this.#database ??= new CommandDatabase(this.databaseUrl, this.namespace);
     const found = await this.#database.open();
     if (found) this.#opened.add(describeStore(this.databaseUrl));
-    // It's fine for an application to only use locks. But if the user explicitly chose this
-    // database, it must be the wrong one.
+    // A database without job tables is fine, because an application may only use locks. It's only
+    // an error if the user explicitly chose this database.
     else if (this.values.database ?? process.env.HOLDFAST_DATABASE) throw this.explainAbsence();
     return found;
   }

@@ -84,7 +84,7 @@ export async function ensureNotOwnLock(
     .filter(({ lock, mode }) => lock === name && !(shared && mode === 'read'))
     .filter(({ kind }) => !(kind === 'semaphore' && Number(permits) > 1));
   if (own.length === 0) return;
-  // The environment variables may have outlived the lock, or belong to another backend.
+  // Ask the backend too, because a grant in the environment may be expired or from another backend.
   const holders = (await readLocksNamed(locks, name)).flatMap((queue) => queue.holders);
   if (!holders.some((lockRequest) => own.some(({ holder }) => holder === lockRequest.holder)))
     return;

@@ -56,7 +56,7 @@ export class CommandRunner implements Disposable {
     return this.#signal && 128 + constants.signals[this.#signal];
   }
 
-  /** Call this when the command will run again. */
+  /** Forgets the last result, so that the command can run again. */
   clear(): void {
     this.#result = undefined;
   }

@@ -57,7 +57,7 @@ Point --url or HOLDFAST_URL at the same server on every machine. With kubernetes
       });
       if (hasEnded) return;
       runner.clear();
-      // The command is terminated ahead of the deadline, so this process may still be the leader.
+      // Step down explicitly, because the command is terminated before the leadership expires.
       await leadership.release();
     };
     const signal = runner.stopping;

@@ -32,7 +32,7 @@ export async function readUnlisted(locks: LockClient): Promise<readonly string[]
   return (await readQueues(locks, { prefix: '', limit: 1 })).unlisted ?? [];
 }
 
-/** Returns a list, because a group may have the same name as a lock. */
+/** Returns every queue with this name, since a group and a lock can have the same name. */
 export function readLocksNamed(locks: LockClient, name: string): Promise<Queue[]> {
   return readWithGroups(name, async (one) => (await readQueues(locks, { exactly: [one] })).items);
 }
@@ -47,7 +47,7 @@ async function readWithGroups(
 ): Promise<Queue[]> {
   const groups = [...name.matchAll(/(?<=^|\/)./g)].map(({ index }) =>
     read(name.slice(0, index) + reservedKey('group', name.slice(index))).catch((error) => {
-      // The user may only have access to one namespace.
+      // Skip namespaces that the user isn't allowed to read.
       if (HoldfastError.is(error, 'permission-denied')) return [];
       throw error;
     }),

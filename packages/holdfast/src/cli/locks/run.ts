@@ -56,7 +56,7 @@ With --url kubernetes://NAMESPACE, the lock is a Kubernetes Lease.`)
     return runner.exitCode!;
   });
 
-/** The command is terminated ahead of the deadline, so the lock may still be held. */
+/** Explains why the command was terminated. That can happen just before the lock really expires. */
 function reportLoss({ name, held, signal }: Grant): void {
   const why = held ? `"${name}" wasn't renewed in time.` : (signal.reason as Error).message;
   printMessage(`holdfast: The command was terminated because its lock was lost: ${why}`);

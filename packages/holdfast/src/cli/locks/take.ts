@@ -39,7 +39,7 @@ owner ID can renew or release the lock, either with these commands or with locks
       );
       if (!grants) return EXIT.notAcquired;
       if (await tryPrint(formatGrant(grants[0]!))) return 0;
-      // The script didn't get the grant, so it won't release the lock.
+      // Printing the grant failed, so release the lock here. The calling script never will.
       await locks.ownedLocks.release(name, { owner });
       return EXIT.unavailable;
     } catch (error) {

@@ -29,7 +29,7 @@ export function signalSession(leader: number, signal: NodeJS.Signals): boolean {
   const others = new Set(members.map(({ group }) => group));
   others.delete(leader);
   const reached = [...others, leader].filter((group) => signalGroup(group, signal));
-  // In a container without an init process, exited processes linger as zombies.
+  // Zombies count as gone, because they linger in a container that has no init process.
   const areAllZombies = members.length > 0 && members.every(({ hasEnded }) => hasEnded);
   return reached.length > 0 && !areAllZombies;
 }
@@ -75,7 +75,7 @@ function readProcess(pid: string): ProcessIds[] {
   try {
     const fields = statFields(readFileSync(`/proc/${pid}/stat`, 'latin1'));
     const [, parent = 0, group = 0, session = 0] = fields.map(Number);
-    // The main thread may exit before the other threads.
+    // A zombie with several threads is still running, because only its main thread has exited.
     const hasEnded = fields[0] === 'Z' && Number(fields[THREADS_FIELD]) <= 1;
     // An exiting process reports no group. Never signal group 0 or 1, because that would hit
     // unrelated processes.

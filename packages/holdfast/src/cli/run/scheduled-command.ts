@@ -15,7 +15,7 @@ import type { Result } from './supervisor.ts';
  * happen before the scheduler gives up on the attempt.
  */
 const GRACE_MS = STOP_MS - 3_000;
-/** If the supervisor hasn't responded by then, this process kills the command itself. */
+/** How long after an abort this process kills the command itself, if the supervisor hasn't. */
 const KILL_MS = STOP_MS - 2_000;
 
 /** `program` is the path to the `holdfast` executable. Rejects unless the command exits with 0. */
@@ -26,8 +26,8 @@ export async function runScheduledCommand(
 ): Promise<void> {
   signal.throwIfAborted();
   const running = superviseCommand(grant, command, { program, env: { HOLDFAST_RUN_ID: id } });
-  // If the lock is released early, for example because the client is closing, another attempt could
-  // start right away.
+  // Kill the command if the lock is released early, such as when the client closes, because another
+  // attempt could start right away.
   grant.onEnd(running.kill);
   let cancelKill = (): void => {};
   const unlink = onAbort(signal, () => {

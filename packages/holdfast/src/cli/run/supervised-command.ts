@@ -18,7 +18,7 @@ import { detachedStreams, killTree, relayConsole } from './windows-processes.ts'
  */
 const GRACE_FRACTION = 0.2;
 const GRACE_MS_MAX = 10_000;
-/** Killed processes exit immediately unless they're blocked on a device. */
+/** How long to wait for killed processes to exit. Only one that's blocked on a device is slow. */
 const KILL_MS_MAX = 1_000;
 
 export interface CommandOptions {
@@ -53,7 +53,7 @@ export function superviseCommand(
   relayConsole(supervisor);
   const result = resultOf(supervisor);
   const order = (message: Order): void => {
-    // If the supervisor has exited, `result` reports that.
+    // Ignore send errors, because `result` reports it if the supervisor has exited.
     if (supervisor.connected) supervisor.send(message, () => {});
   };
   const extend = (): void => {
@@ -85,7 +85,7 @@ export function superviseCommand(
     signal: (signal) => order({ type: 'signal', signal }),
     end,
     kill: () => {
-      // Once the command has exited, its PID may be reused.
+      // Don't kill anything once the command has exited, because the PID may have been reused.
       if (isOver) return;
       if (process.platform === 'win32') killTree(supervisor);
       else tryKill(supervisor.pid);
@@ -120,8 +120,8 @@ function resultOf(supervisor: ChildProcess): Promise<Result | undefined> {
     supervisor.once('error', reject);
     supervisor.once('close', (code, signal) => {
       const crash = code ? { error: `its supervisor exited with code ${code}` } : undefined;
-      // systemd signals every process in a unit, including a supervisor that hasn't installed its
-      // handlers yet.
+      // Dying from SIGTERM or SIGINT isn't a crash. systemd signals every process in a unit,
+      // including a supervisor that hasn't installed its handlers yet.
       const isStopped = signal === 'SIGTERM' || signal === 'SIGINT';
       resolve(result ?? (isStopped ? { signal } : crash));
     });

@@ -96,10 +96,10 @@ class Supervisor {
     // The supervisor assumes that each signal it gets has also reached the command. The title hides it from
     // `pkill -f holdfast` and `killall node`, which would signal the supervisor but not the command.
     process.title = 'lock-supervisor';
-    // Signals to the group also reach this process, because it is a member.
+    // This process is in the command's group, so it can record the signals that the group gets.
     for (const signal of FORWARDED) process.on(signal, () => this.#recordSignal(signal));
     process.on('message', (order: Order) => this.#follow(order));
-    // The process that renews the lock was killed.
+    // A disconnect means that the parent was killed, so nothing is renewing the lock anymore.
     process.once('disconnect', () => this.#sendSignal(this.#child ? 'SIGTERM' : 'SIGKILL'));
     return new Promise(() => {});
   }
@@ -142,7 +142,7 @@ class Supervisor {
   }
 
   #start(command: readonly string[], env: NodeJS.ProcessEnv): void {
-    // The supervisor or its parent may have been suspended since the lock was acquired.
+    // Check the deadline first, because we may have been suspended since the lock was acquired.
     if (clock.now() >= this.#deadlineMs - this.#graceMs) {
       this.#report({ isTooLate: true });
       return;
@@ -156,7 +156,7 @@ class Supervisor {
       stdio: 'inherit',
       env,
       windowsVerbatimArguments: invocation.isVerbatim,
-      // The supervisor has no console, so Windows opens a new one for the command.
+      // Hide the console window that Windows opens for the command, since the supervisor has none.
       windowsHide: true,
     });
     this.#setTimers();

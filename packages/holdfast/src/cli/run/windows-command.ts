@@ -37,7 +37,7 @@ export function windowsInvocation([program = '', ...args]: readonly string[]):
   const file = findWindowsProgram(program);
   if (file === undefined) return undefined;
   if (!/\.(bat|cmd)$/i.test(file)) return { file, args };
-  // cmd.exe would run the file from the Windows directory instead.
+  // cmd.exe doesn't support a UNC working directory, and would use the Windows directory instead.
   if (process.cwd().startsWith('\\\\')) fail(file, "can't start in a network folder");
   const line = [quotePath(file), ...args.map((arg, at) => quoteArgument(file, arg, at + 1))].join(
     ' ',
@@ -64,7 +64,7 @@ export function systemProgram(name: string): string {
 
 function isFile(path: string): boolean {
   try {
-    // `stat` cannot follow the links to programs from the Microsoft Store.
+    // Use `lstat`, because `stat` can't follow the links to programs from the Microsoft Store.
     return !lstatSync(path).isDirectory();
   } catch {
     return false;

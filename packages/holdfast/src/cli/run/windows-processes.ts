@@ -14,7 +14,7 @@ const LAST_OUTPUT_MS = 1_000;
 
 /** Kills a process and its descendants, except for any whose parent has already exited. */
 export function killTree(root: ChildProcess): void {
-  // Windows can't reuse the PID until Node.js has reported the exit and closed its handle.
+  // Skip a process whose exit Node.js has reported, because from then on Windows can reuse its PID.
   if (root.pid === undefined || root.exitCode !== null || root.signalCode !== null) return;
   const { status } = spawnSync(
     systemProgram('taskkill.exe'),

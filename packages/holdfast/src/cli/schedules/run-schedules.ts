@@ -118,7 +118,7 @@ function entryOf(values: Values): Readonly<Record<string, Entry>> {
     const text = `Put the expression in quotes and the command after "--", as in holdfast cron '0 3 * * *' -- ./job.sh. For subcommands, see holdfast cron --help.`;
     throw invalidArgument(text);
   }
-  // Schedule names can't end with a slash.
+  // Strip trailing slashes, which aren't allowed in a schedule name.
   const defaultName = [cron, ...command].join(' ').replace(/\/+$/, '');
   return { [values.name ?? defaultName]: { cron, command } };
 }

@@ -10,8 +10,8 @@ import { request } from '../requests.ts';
 import { openStore } from './open-store.ts';
 
 /**
- * Starts a new epoch. Its tokens are higher than the clock-based token, `wanted.above`, and the
- * returned token.
+ * Advances the store's fencing tokens past both `wanted.above` and the token derived from the
+ * clock. All future tokens are higher than the one that this returns.
  */
 export async function beginEpoch(url: string, wanted: Omit<EpochRequest, 'after'>): Promise<Token> {
   checkAdvance(wanted.above);

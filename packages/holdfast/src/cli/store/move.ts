@@ -17,7 +17,7 @@ import { importPeer } from '../../peer.ts';
 import { MOVED_TO, PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import { isPostgres, isRedis } from '../stores.ts';
 
-/** Longer than the default `idleTimeout`, after which PostgreSQL rolls back the transaction of a frozen process. */
+/** How long to wait for open transactions. A frozen one hits the default `idleTimeout` first. */
 const WAIT_MS_MAX = 30_000;
 
 interface Move extends CopyOptions {
@@ -49,7 +49,7 @@ export async function move({
     throw invalidArgument(
       'Both URLs point to the same store. Pass the new backend as the second URL.',
     );
-  // Redis can lose its ID with its data, so its clients take the ID from their URL. Keeping the ID keeps that URL valid.
+  // Keep a Redis destination's backend ID, because its clients have that ID in their URL.
   const options = { intoNonEmpty, resumes: true, keepsBackendId: isRedis(to) };
   const copied = await copy(source, target, options);
   await switchOver(from, old, await target.status());

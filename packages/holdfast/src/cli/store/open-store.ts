@@ -3,7 +3,7 @@ import type { Backend } from '../../backend/contract.ts';
 import { openBackend } from '../../backend/open.ts';
 import { isDirectory, isEtcd } from '../stores.ts';
 
-/** Longer than the backend's default, because an operator would only run the command again. */
+/** Maintenance calls get a long timeout, because after a failure the operator would just retry. */
 const ETCD_CALL_TIMEOUT = '2m';
 
 interface OpenOptions {

@@ -111,8 +111,8 @@ export class Marks<Tx> {
   }
 
   /**
-   * Advances the marks for a test backend. The application's marks stay locked but unchanged, and
-   * each has a companion mark that belongs to the most recent test.
+   * Checks grants from a test backend against separate high-water marks, which belong to the most
+   * recent test. The application's own marks stay locked but unchanged.
    */
   async #raiseForTest(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
     for (const grant of grants) {

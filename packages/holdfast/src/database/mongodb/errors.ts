@@ -52,7 +52,7 @@ export function isTransient(error: unknown): boolean {
   try {
     return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
   } catch {
-    // The error may come from the user's callback, where `hasErrorLabel` could be anything.
+    // The user's callback can throw any object, including one whose `hasErrorLabel` throws.
     return false;
   }
 }

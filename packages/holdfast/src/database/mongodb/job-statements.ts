@@ -29,7 +29,7 @@ export const ROW_WAIT_MS = 1_000;
  * without this a large batch might never finish.
  */
 const FURTHER_ROW_MS = 10;
-/** By default, a result of more than 101 documents takes a second request. */
+/** A large batch saves a second request, since by default the first returns only 101 documents. */
 const BATCH_SIZE = 10_000;
 
 export class JobCollection {
@@ -90,7 +90,7 @@ export class JobCollection {
       { $project: toFields(columns, () => 1) },
     ]);
     const unions = others.map((pipeline) => ({ $unionWith: { coll: tableName(table), pipeline } }));
-    // With any other read concern, even a single command can see a document twice or miss it.
+    // Read from a snapshot, or even this single command could see a document twice or miss it.
     const options = { ...this.#readOptions, readConcern: { level: 'snapshot' } };
     const documents = await this.#collection.aggregate([...first!, ...unions], options).toArray();
     return documents.map((document) => toRow(document, columns));

@@ -39,7 +39,7 @@ const DURABLE = {
  */
 const LAGGING_WAIT_MS = 8_000;
 const LAGGING_FOR_MS = 60_000;
-/** This keeps a ticket within the range of safe integers. */
+/** The most operations per second that a ticket can encode while remaining a safe integer. */
 const OPERATIONS_PER_SECOND_MAX = 2 ** 20;
 
 export class MongoStore implements Store {

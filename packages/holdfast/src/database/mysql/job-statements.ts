@@ -19,7 +19,7 @@ type Of<Kind> = Extract<Statement, { kind: Kind }>;
 
 export interface Place {
   readonly query: Query;
-  /** The guard's transaction, for `hold`. */
+  /** The guard's open transaction, which `hold` statements need. */
   readonly transaction?: Transaction;
   /**
    * True inside the application's own transaction, which can have any isolation level. Everything
@@ -205,7 +205,7 @@ function changeRows(query: Query, statement: Of<'update' | 'delete'>): Promise<n
       return rows.map(({ key }) => key as string);
     },
     change(key) {
-      // Only a select can skip locked rows. Its limit keeps it from being merged into the write.
+      // `skip locked` requires a select. Its limit keeps MySQL from merging it into the write.
       const free = `select \`key\` as free_key from ${byKey} ${sql.filter({ where: { ...where, key }, limit })} for update skip locked`;
       return write(`(${free}) as free straight_join ${byKey}`, 'where `key` = free_key');
     },

@@ -5,7 +5,7 @@
 import { HoldfastError } from '../../model/errors.ts';
 import type { Query } from './driver.ts';
 
-/** Only applies to the next transaction, and fails if a transaction is already open. */
+/** This statement only affects the next transaction, and fails if one is already open. */
 export const READ_COMMITTED = 'set transaction isolation level read committed';
 export const READ_UNCOMMITTED = 'set transaction isolation level read uncommitted';
 /**
@@ -15,7 +15,7 @@ export const READ_UNCOMMITTED = 'set transaction isolation level read uncommitte
 export const COMMIT = 'commit and no chain no release';
 export const ROLLBACK = 'rollback and no chain no release';
 
-/** An explicit limit overrides `sql_select_limit`. */
+/** The `limit` for selects that need every row, so that `sql_select_limit` can't truncate them. */
 const ALL_ROWS = 2 ** 31 - 1;
 const NULL = '-';
 const ENCODED_ROW = /^row,[0-9A-F,-]*$/;

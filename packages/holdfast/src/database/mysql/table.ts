@@ -12,10 +12,10 @@ import { createTableSql } from './job-tables.ts';
 import { COMMIT, literal, select } from './sql.ts';
 
 const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, previous_mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
-/** Without the hint, the server would scan a small table and wait for other locks' rows. */
+/** Without `force index`, the server would scan a small table and wait for other locks' rows. */
 const TABLE = 'holdfast_marks force index (primary)';
 const INSERT = 'insert into holdfast_marks (name, mark, holder)';
-/** Updates a row that already exists. The server counts that as two changed rows. */
+/** The `on duplicate key update` assignments that record a new holder in an existing row. */
 export const TAKE_OVER = 'holder = values(holder), version = version + 1';
 export const LEAVE_AS_IT_IS = 'name = name';
 

@@ -14,7 +14,7 @@ import type { Foreign } from './foreign.ts';
  * Selects count too, because they can write.
  */
 const statements = new WeakMap<object, number>();
-/** Sequelize sends `savepoint` and `rollback to` through the parent transaction. */
+/** The statements that a savepoint sends through its parent: `savepoint` and `rollback to`. */
 const SAVEPOINT_STATEMENTS = 2;
 
 export function findContext(sequelize: Foreign): Context | undefined {

@@ -21,7 +21,7 @@ export function sequelizeBridge(sequelize: Foreign): Bridge {
     pool: manager,
     poolSize: (manager.pool.write ?? manager.pool).maxSize,
     tracksChanges: true,
-    // A hook may supply passwords that expire.
+    // Reread the password for each connection, because a hook may supply passwords that expire.
     reveal: async () => ({
       ...(await readSettings(sequelize)),
       password: async () => (await readSettings(sequelize)).password,

@@ -110,7 +110,7 @@ class PostgresDialect implements Dialect, Server {
 
   async #readOwnBackendId(schema = 'holdfast'): Promise<ResultText> {
     if (!(await this.hasBackend(schema))) return undefined;
-    // The query fails if this role has never been allowed to take locks there.
+    // Ignore errors, because this role may never have been allowed to use the backend's schema.
     return await this.#evaluate(`select backend_id from "${schema}".meta`).catch(() => undefined);
   }
 

@@ -123,7 +123,7 @@ export function writeError(cause: unknown): HoldfastError {
  */
 export function commitError(cause: unknown): unknown {
   const state = findServerError(cause)?.state;
-  // These classes are failures of the connection or of the server itself.
+  // If the connection or the server itself failed, the commit's outcome is unknown.
   if (!state || /^(08|5[378]|XX)/.test(state)) return lostCommitError(cause);
   // Rejections from our own SQL functions, and transaction conflicts.
   if (/^(HF|40)/.test(state)) return databaseError(cause);

@@ -51,7 +51,7 @@ const UNSAFE = /[^\w ./:@",{}[\]\\+-]/g;
 export function isRowWrite(statement: Statement): statement is RowWrite {
   if (statement.kind === 'insert') {
     const { table, rows } = statement;
-    // A large value would hold up the other callers in its group.
+    // Exclude large values, which would slow down the other callers in the same group commit.
     return (
       rows.length === 1 && table in UPDATABLE && !rows[0]!.large_payload && !rows[0]!.large_result
     );
@@ -61,7 +61,7 @@ export function isRowWrite(statement: Statement): statement is RowWrite {
   const columns = UPDATABLE[table];
   if (!columns || !where.key || limit || increment || setIfNull || setSome || returning)
     return false;
-  // Lists, ranges, and null are all objects.
+  // The routines only compare plain values. Testing for `object` rules out lists, ranges, and null.
   const canCompare = (name: string) =>
     columns.where.includes(name) && typeof where[name] !== 'object';
   const canSet = (name: string) =>

@@ -18,7 +18,7 @@ import { OwnConnection } from './own-connection.ts';
 import { sqliteStore } from './store.ts';
 import { ensureNotAsync, forbidPromises } from './synchronous.ts';
 
-/** Without `main`, a temporary table could hide this one. */
+/** The `main.` prefix keeps a temporary table with the same name from hiding this one. */
 const TABLE = 'main.holdfast_marks';
 const CREATE = `create table if not exists ${TABLE} (key text primary key, mark text not null) without rowid`;
 export const SCHEMA: string = [CREATE, ...TABLES.map(createTableSql)].join(';');

@@ -7,7 +7,7 @@ import type { SqliteConnection } from './connection.ts';
  * transaction, and it fails if the file is busy.
  */
 export function applySettings(connection: SqliteConnection): void {
-  // SQLite's own wait for a lock would block the event loop.
+  // Fail right away if the file is locked, because waiting inside SQLite blocks the event loop.
   connection.database.exec('pragma busy_timeout = 0');
   // Without a write-ahead log, `synchronous = full` doesn't sync the journal's deletion, so a crash
   // could undo a commit. On macOS, only `fullfsync` flushes the disk's cache.

@@ -159,8 +159,7 @@ export class WatchedClient {
   #decide(query: Foreign, { text, isSimple }: Outgoing): Insertion | undefined {
     const transaction = this.#transaction;
     const own = this.#selectRules(transaction.scope);
-    // These rules belong to callbacks that started after the transaction did, so the transaction
-    // would outlive them.
+    // Find the rules of callbacks that started inside this transaction, and that it would outlive.
     const newer = this.#selectRules(query[SCOPE]).filter((rule) => !own.includes(rule));
     if (transaction.isChecked || transaction.hasEarlyLimit) this.#explainErrors(query);
     if (own.length + newer.length === 0) return undefined;

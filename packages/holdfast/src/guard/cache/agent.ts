@@ -93,10 +93,7 @@ export interface CacheGuardOptions extends Omit<GuardOptions, 'markRetention'> {
 
 export type CacheAgentOptions = Omit<CacheGuardOptions, 'marks'> & { readonly origin: string };
 
-/**
- * The purge removes content up to this token. It's only needed if it's lower than the grant's
- * token.
- */
+/** The header with a purge's original token, for when a later holder retries that purge. */
 export const FLOOR_HEADER = 'holdfast-floor';
 /** Distinguishes a confirmed purge from a `204` sent by the origin or another service. */
 export const CONFIRMED_HEADER = 'holdfast-purged';
@@ -293,7 +290,7 @@ export class CacheAgent {
         isPurgeable && (version !== undefined || floor === 0) && isShareable(request, incoming);
       if (!isStorable) {
         headers['cache-control'] = 'no-store';
-        // nginx prefers this header to `Cache-Control`.
+        // Remove `X-Accel-Expires` too, because nginx would prefer it to `Cache-Control`.
         delete headers['x-accel-expires'];
       }
       const isBeforePurge = purge !== this.#purges.get(path);
@@ -373,7 +370,7 @@ export class CacheAgent {
         const before = await servedVersion(cache, path, TIMEOUT_MS).catch(() => undefined);
         if (before?.served !== undefined && before.served > token) return undefined;
         await cache.purge(path);
-        // This check waits for the origin, which may be slow.
+        // Allow extra time, because the cache now has to fetch the page from the origin.
         const { served, purge } = await servedVersion(
           cache,
           path,

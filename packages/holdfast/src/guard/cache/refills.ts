@@ -61,7 +61,7 @@ export class Refills {
     }
     this.#endBySocket.set(socket, end);
     socket.once('close', end).setKeepAlive(true, KEEP_ALIVE_MS);
-    // Otherwise, Node.js would close the idle connection itself, and we'd mistake that for the
+    // Turn off the idle timeout. If Node.js closed the connection itself, we'd mistake that for the
     // cache being done.
     response.once('finish', () => socket.setTimeout(0));
   }

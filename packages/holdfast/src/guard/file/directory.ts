@@ -218,7 +218,7 @@ export class GuardedDirectory {
    */
   lockOf(path: string): DeclaredLock {
     this.#statOf(path);
-    // Otherwise, two spellings of the same file name would have different locks.
+    // Require one spelling on a case-insensitive disk, or the same file could have two locks.
     if (this.#ignoresCase && hasLockForEach(this.#lock) && path !== foldCase(path)) {
       const text = `This disk ignores case, so ${path} and ${foldCase(path)} are the same file. Use the name ${foldCase(path)}.`;
       throw invalidArgument(text);

@@ -153,7 +153,7 @@ export class StagingFolder {
     try {
       renameSync(link, target);
     } finally {
-      // `rename` leaves the link behind if it fails.
+      // Remove the temporary link in case the rename failed.
       rmSync(link, { force: true });
     }
   }
@@ -202,8 +202,8 @@ export class StagingFolder {
       try {
         for (const each of [name, `${name}.old`]) rmSync(this.pathOf(each), { force: true });
       } catch {
-        // Throwing would hide the commit's outcome. The files count as abandoned once this process
-        // exits.
+        // Ignore the error, which would hide the commit's outcome. Another process removes the
+        // leftover files after this one exits.
       }
     }
   }
@@ -215,7 +215,7 @@ export class StagingFolder {
       await this.write(file, 'probe');
       await link(this.pathOf(file), this.pathOf(other));
       await rename(this.pathOf(other), moved);
-      // This fails in an append-only directory, where commits couldn't be rolled back.
+      // Rename it back to detect an append-only directory, where commits can't be rolled back.
       await rename(moved, this.pathOf(other));
       await this.syncRoot();
       await this.sync();

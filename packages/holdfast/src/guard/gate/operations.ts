@@ -103,7 +103,7 @@ export class Operation implements Unfinished {
     this.#grant!.onReject?.(error);
   }
 
-  /** Idempotent. */
+  /** Marks the operation as finished. It's safe to call twice. */
   end(): void {
     if (!operations.delete(this)) return;
     this.onEnd?.();

@@ -81,7 +81,7 @@ function removeFile(file: string): void {
   try {
     unlinkSync(file);
   } catch {
-    // We'll try again the next time a process asks about this operation.
+    // It's safe to ignore this, because we retry whenever a process asks about the operation.
   }
 }
 

@@ -82,7 +82,7 @@ export class Turnstile {
   readonly #drainMs: number;
   readonly #abortMs: number;
   readonly #options: GuardOptions;
-  /** Recent writers whose predecessors have all finished. */
+  /** Recent writers that don't have to wait anymore, because all older operations have finished. */
   readonly #writersAlone = new Set<string>();
   #isClosed = false;
 
@@ -170,8 +170,8 @@ export class Turnstile {
     if (!writer || !this.#writersAlone.has(writer)) {
       // Don't use up a single-use token yet, because this operation may have to give up.
       await this.#raise(grant, access === 'single-use' ? 'fence' : access);
-      // The sequence number is used up either way, or a replay could revive a rejected request. The
-      // certificate was valid when the request arrived, so it's allowed to expire during the wait.
+      // That check used up the signed request's sequence number, so don't check it again. Don't
+      // recheck the certificate either, because it's allowed to expire while the request waits.
       if (grant.useNumber) accepted = { ...grant, useNumber: undefined, ensureHeld: undefined };
       await this.#endOlder(grant);
       if (this.#writersAlone.size === WRITERS_MAX) this.#writersAlone.clear();

@@ -62,8 +62,7 @@ export async function parseCertified(
     throw new HoldfastError('invalid-proof', 'The certificate belongs to a different grant.');
   }
   const ensureHeld = (): void => {
-    // This also covers the deadline of a renewed certificate, which this process has already
-    // verified.
+    // If the certificate was renewed, `parsed.ensureHeld` is enough to check its new deadline.
     parsed.ensureHeld?.();
     if (certification.certificate === certificate) ensureUnexpired(claims, clock);
   };

@@ -5,7 +5,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 
 export interface VerifiedGrant {
-  /** The name of the mark. */
+  /** The name of the high-water mark that the token is compared with. */
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
@@ -28,8 +28,8 @@ export interface VerifiedGrant {
    */
   readonly lock?: string | undefined;
   /**
-   * The resource's name, if the grant is a semaphore permit. In that case, `resource` names the
-   * permit's own mark.
+   * For a semaphore permit, the name of the resource that the semaphore protects. `resource` can't
+   * serve as that name, because each permit has a separate high-water mark.
    */
   readonly permitOf?: string | undefined;
   /**

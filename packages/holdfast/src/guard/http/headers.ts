@@ -121,7 +121,7 @@ export function forwardedRequest(request: IncomingMessage): ForwardedRequest {
     throw invalidArgument(text);
   }
   if (coding === undefined) {
-    // Otherwise, Node.js would send an empty chunked body, which some services don't read.
+    // Without a length, Node.js would send an empty chunked body, which some services don't read.
     if (!SAFE_METHODS.includes(method)) headers['content-length'] ??= '0';
     return { headers, hasBody };
   }

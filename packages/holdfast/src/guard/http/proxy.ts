@@ -49,7 +49,7 @@ import { FENCED_HEADER, HOLDER_HEADER, TOKEN_HEADER } from './tokens.ts';
 import { connected, forwardUntilLast, OWN_CONNECTION } from './upload.ts';
 
 const HEADERS_MS = 60_000;
-/** The timeout is shorter than the idle timeout of common servers. */
+/** Settings for reused connections. We close an idle one sooner than common servers would. */
 const REUSED = { keepAlive: true, timeout: 1_000 };
 
 /** @beta */
@@ -201,7 +201,7 @@ async function serve(
     const isLost = await exchange(out, request, response, parts.hasBody, limit);
     if (acceptance && isLost) await sleep(turnstile.verifier.clock, serviceMsMax);
   } catch (error) {
-    // The service hasn't received anything at this point.
+    // It's safe to report a rejection, because the service hasn't received anything yet.
     respond(request, response, rejection(error).problem);
   } finally {
     acceptance?.leave();
@@ -345,8 +345,7 @@ function openRequest(
     protocol: upstream.protocol,
     host,
     port: upstream.port,
-    // Otherwise, Node.js would check the certificate against `Host`, which is the client's name for
-    // the proxy.
+    // Set the TLS server name, or Node.js would check the certificate against the client's `Host`.
     servername: isIP(host) ? '' : host,
     agent,
     method: request.method,

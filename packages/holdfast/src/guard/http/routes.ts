@@ -129,7 +129,8 @@ function targetsOf(
   path: string,
   sent: string,
 ): (Target | undefined)[] {
-  // The service may use a different handler for `/login/` or `/%40me` than for `/login` or `/@me`.
+  // An unguarded route must also match the raw path, because the service may use a different
+  // handler for `/login/` or `/%40me` than for `/login` or `/@me`.
   const index = routes.findIndex(
     ({ path: pattern = ALL_PATHS, resource }) =>
       pattern.test(path) && (resource !== false || pattern.test(sent)),
@@ -192,7 +193,7 @@ function checkRoute(route: HttpRoute): HttpRoute {
   return {
     ...route,
     ...(methods && { methods: names }),
-    // The function may read the path from its match.
+    // A `resource` function always needs a pattern, because it may read the path from the match.
     ...(typeof resource === 'function' && { path: path ?? ALL_PATHS }),
   };
 }

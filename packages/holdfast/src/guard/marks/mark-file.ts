@@ -87,10 +87,7 @@ export class MarkFile {
    * switches to it.
    */
   #next: Promise<MarkFile | undefined> | undefined;
-  /**
-   * Retained until the guard is reopened, because reading the file again might not reveal the
-   * corruption.
-   */
+  /** The corruption that we found. We keep it, because a second read might not reveal it again. */
   #damage: HoldfastError | undefined;
 
   constructor(directory: string) {
@@ -121,7 +118,7 @@ export class MarkFile {
   get isCurrent(): boolean {
     if (this.#damage || this.#file?.isSynced === false) return false;
     const now = statSync(this.#path, { bigint: true, throwIfNoEntry: false });
-    // On Windows, a missing file could also be in the middle of being replaced.
+    // On Windows, a missing file isn't proof of an empty store, because it may be mid-replacement.
     if (!this.#file) return now === undefined && !IS_WINDOWS;
     return now?.ino === this.#file.ino && now.size === BigInt(this.#file.end);
   }
@@ -329,7 +326,7 @@ async function append(file: OpenFile, line: Buffer): Promise<void> {
   if (nlink === 0) throw corrupt('the file was deleted while it was in use');
   if (size < file.end) throw corrupt('the file was truncated');
   dropIncompleteLine(file, size);
-  // If this fails, readers ignore the incomplete line.
+  // A failed write has no effect, because readers ignore an incomplete line.
   writeAt(file.fd, line, file.end);
   await withUnknownOutcome(() => fdatasyncAsync(file.fd));
   file.last = file.end;

@@ -39,7 +39,7 @@ export function decodeLine(
     return { changes: JSON.parse(text) as Change[], next: newline + 1 };
   }
   const isLast = end + 1 >= bytes.length;
-  // An unwritten block may cover only the first or the last few bytes of the line.
+  // Unwritten blocks read as zeros. Check both ends too, where one may cover just a few bytes.
   const isUnwritten = line.includes(UNWRITTEN) || line[0] === 0 || line.at(-1) === 0;
   if (isLast && ((newline < 0 && missing >= 0) || isUnwritten)) return undefined;
   throw corrupt('a line is damaged');

@@ -80,7 +80,7 @@ export function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVe
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   const backendId = marks.get(BACKEND_ID) as string | undefined;
-  // Each permit has its own mark, so the declared lock goes in the resource's shared mark.
+  // For a semaphore, the lock's name is stored in a mark that all of its permits share.
   const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
   ensureComparable({ backendId, lock: shared?.lock }, grant);
   const own = markIn(marks, resource);

@@ -29,7 +29,7 @@ export async function finishReplacement(path: string): Promise<void> {
     try {
       unlinkSync(join(dirname(path), name));
     } catch {
-      // Either the file is already deleted but still open, or the next replacement will remove it.
+      // Leaving an old copy is harmless. It goes away once it's closed, or at the next replacement.
     }
   }
 }

@@ -56,12 +56,12 @@ export async function openConnection(
   client.connection.on('parameterStatus', ({ parameterName, parameterValue }) =>
     settings.set(parameterName, parameterValue),
   );
-  // The next query will report a lost connection.
+  // It's safe to ignore `error` events, because the next query reports a lost connection.
   client.on('error', () => {});
   try {
     await client.connect();
     const backend = await backendOf(client);
-    // Poolers give their clients a made-up process ID.
+    // If the process IDs differ, we're behind a pooler, which makes up the ID that it reports.
     if (backend.pid !== client.processID && !database.hasSessionProxy) {
       throw poolerError(
         ' If your proxy keeps each connection on the same server process, pass --session-proxy.',

@@ -272,7 +272,7 @@ export class GuardedBucket {
         return { mark: decodeMark(stored)!, content, nonce, earlier, etag: found.etag };
       }
     } catch {
-      // Reported below.
+      // An object that can't be parsed gets the `unsupported` error below.
     }
     throw new HoldfastError(
       'unsupported',

@@ -45,7 +45,7 @@ export type PutCondition = { readonly ifMatch: string } | { readonly ifNoneMatch
  */
 export type PutOutcome = 'done' | 'rejected' | 'again';
 
-/** Slower transfers are cut off. */
+/** The slowest transfer rate that we allow before a request times out. */
 const BYTES_PER_MS_MIN = 100;
 
 /** S3-compatible stores send this code with a `404` when an object doesn't exist. */

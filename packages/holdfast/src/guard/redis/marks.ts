@@ -90,7 +90,7 @@ export class RedisMarks {
     try {
       await this.#probeRule();
     } catch (error) {
-      // With auto-pipelining, ioredis rejects the script before it reaches the server.
+      // A slot error means a cluster. With auto-pipelining, it comes from ioredis, not the server.
       if (!/CROSSSLOT|same slot/.test(String(error))) throw error;
       if (this.#pruning) {
         throw invalidArgument(
@@ -116,7 +116,7 @@ export class RedisMarks {
   async read(grants: readonly VerifiedGrant[], effect: Effect): Promise<readonly unknown[]> {
     const grant = grants[0]!;
     grant.ensureHeld?.();
-    // A failed write must not be applied after a read has seen that it's missing.
+    // Tell Redis to reject our failed writes from now on, so that none is applied after this read.
     const oldest = this.#open.get(this.#markKey(grant.resource))?.[0];
     const lowestOpen = Math.min(oldest?.number ?? Infinity, this.#lastLost + 1);
     const run = this.#lastLost ? { field: this.#runsField, lowestOpen } : undefined;

@@ -15,15 +15,15 @@ export const SWEPT_MARKS_MAX = 100;
 
 /** The status code that starts a `CHECK_TOKEN` response. */
 export const RESPONSE = {
-  /** Followed by the mark's position (starting at 1) and the mark as JSON. */
+  /** The token was rejected. Next come the mark's position (starting at 1) and the mark as JSON. */
   rejected: 0,
-  /** Followed by the commands' replies. */
+  /** The token was accepted. The rest of the response is the replies to the user's commands. */
   accepted: 1,
-  /** Followed by the pinned backend ID. */
+  /** The grant is from the wrong backend. The next value is the pinned backend ID. */
   otherBackend: 2,
-  /** This run was already executed. Nothing follows. */
+  /** The request is a duplicate of one that Redis has already run. There are no more values. */
   repeated: 3,
-  /** Followed by the command's position (starting at 1) and its error. */
+  /** One of the user's commands failed. Next come its position (starting at 1) and its error. */
   commandFailed: 4,
 } as const;
 

@@ -397,7 +397,7 @@ export class StreamGuard {
       next.token > token
         ? rejectionText(token, next.token)
         : 'This connection was replaced by a newer connection with the same token.';
-    // If the socket isn't writable, the client was stopped earlier and has already been reported.
+    // Report each client once. If its socket isn't writable, it has already been reported.
     if (socket.writable && client.grant.token < next.token) {
       const details = { token, mark: next.token, outcome: 'unknown' } as const;
       client.grant.onReject?.(new HoldfastError('stale-token', text, details));

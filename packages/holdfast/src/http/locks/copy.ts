@@ -45,8 +45,8 @@ export class RequestCopy {
   readonly request: AcquireRequest;
   readonly session: Session;
   /**
-   * After a commit, another copy may have given the grant to the caller, so the session must stay
-   * open.
+   * True if this copy may have stored its grant. Its session must then stay open, because a retry
+   * may have returned that grant to the caller.
    */
   mayBeCommitted = false;
   readonly #newestKey: string;

@@ -14,8 +14,8 @@ export const DRIFT = 0.05;
 const TOMBSTONE_MS = 60_000;
 
 /**
- * Returns how long the lock is valid, measured from when the caller sent its request. Throws
- * `lock-lost` if it's no longer held.
+ * Renews the lock, and returns how long it's valid, measured from when the caller sent its request.
+ * Throws `lock-lost` if it's no longer held.
  */
 export async function renew(
   { backend, requests, reader, namespace }: ClientContext,

@@ -73,8 +73,8 @@ export function lockApiHandler(
       });
     } catch (error) {
       const problem = toProblem(error);
-      // This reference also keeps the request alive. Once a request is garbage collected, its
-      // signal no longer aborts.
+      // Using `request` here also keeps it from being garbage collected, which would stop its
+      // signal from aborting.
       if (problem.status === 500 && !request.signal.aborted)
         locks.context.log('error', `A lock API request failed: ${errorMessage(error)}`, {
           error,
@@ -148,7 +148,7 @@ class LockApi {
     }, signal);
   }
 
-  /** Continues even if the caller disconnects. */
+  /** Releases the lock, even if the caller disconnects in the meantime. */
   async #release(handle: Handle): Promise<object> {
     await this.#inTime((limit) => release(this.#context, handle, limit));
     return {};

@@ -15,7 +15,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import { checkName, reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 
-/** The same for all copies of one request. */
+/** Identifies an acquire request. Retries of the request have the same ID. */
 export interface AcquireId {
   /** The lock's name, without the namespace. */
   readonly name: string;

@@ -91,8 +91,8 @@ export class Candidate {
       if (JSON.stringify(lease.spec) === JSON.stringify(last?.spec)) return;
       this.#observed = { lease, freeAtMs: nowMs + remainingMs(lease, serverMs) };
     } else if (last?.metadata.uid) {
-      // The Lease was deleted. Unless that was a release, its holder is still running and may have
-      // renewed just before.
+      // The Lease was deleted. Unless that was a release, wait out its full duration, because its
+      // holder may still be running and may have just renewed it.
       const waitMs = isTemporary(last) ? 0 : remainingMs(last, Number.NaN);
       this.#observed = { lease: newLease(this.#name), freeAtMs: nowMs + waitMs };
     }

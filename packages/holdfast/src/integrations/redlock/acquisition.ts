@@ -82,7 +82,7 @@ export class Acquisition {
       return lease;
     } finally {
       if (!isBusy && !lease) {
-        // If the release fails, the keys expire.
+        // It's safe to ignore a failed release, because redlock's keys expire on their own.
         const release = this.#request.changeKeys!('release');
         await waitAtMost(this.#context.clock, CLEAN_UP_MS, release).catch(() => {});
       }

@@ -16,7 +16,7 @@ import { type ChangeKeys, limitKeys } from './keys.ts';
 import { SharedSession } from './shared-session.ts';
 import type { Shift } from './shifts.ts';
 
-/** Redis rounds expiration times. */
+/** A safety margin on each deadline, because Redis rounds expiration times. */
 const ROUNDING_MS = 2;
 export const CLEAN_UP_MS = 1_000;
 const BROKEN = 'the lock was forcibly released, or Redis lost it';

@@ -26,7 +26,7 @@ const SECURITY_HEADERS = {
   'content-security-policy':
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-  // Compression would buffer streamed responses.
+  // `no-transform` turns off compression, which would buffer streamed responses.
   'cache-control': 'no-store, no-transform',
   'referrer-policy': 'no-referrer',
   'x-content-type-options': 'nosniff',
@@ -66,8 +66,8 @@ export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
   const respond = secure(async (request) => {
     await checkAccess(request, options);
     const { pathname, search } = new URL(request.url);
-    // The application's login may only protect the exact path, so a trailing slash only gets a
-    // redirect.
+    // Redirect a trailing slash instead of serving the console there, because the application's
+    // login may not cover that URL.
     if (pathname === `${options.path}/`)
       return new Response(null, { status: 307, headers: { location: options.path + search } });
     if (pathname !== options.path)

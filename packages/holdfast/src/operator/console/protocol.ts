@@ -28,7 +28,7 @@ export const CONSOLE_HEADER = 'holdfast-console';
 
 /** How many jobs or effects a page shows, and the highest `limit` that their lists accept. */
 export const PAGE_LENGTH = 50;
-/** The same limit for a schedule's runs. */
+/** How many of a schedule's runs a page shows, and the highest `limit` that their list accepts. */
 export const RUNS_MAX = 100;
 
 export interface About {

@@ -9,7 +9,7 @@ import { readWithin, type Stores } from '../stores.ts';
 import { type ConsoleCall, type Route, WAIT_MS } from './call.ts';
 
 const RUNNING_MAX = 2;
-/** The Locks page sends one read for each visible row. */
+/** How many reads can be queued. The Locks page needs room for one per visible row. */
 const WAITING_MAX = 100;
 
 const queues = new WeakMap<Stores, Record<Gap['store'], ReadQueue>>();
@@ -53,7 +53,7 @@ class ReadQueue {
     try {
       await readWithin(stores, WAIT_MS, () => abortable(turn, signal));
     } catch {
-      // The turn may have arrived just as we gave up.
+      // If our turn arrived just as we gave up, pass it on to the next read.
       if (!this.#waiting.delete(start)) this.#passTurn();
       throw busyError();
     }

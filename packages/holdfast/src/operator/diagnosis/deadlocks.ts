@@ -74,7 +74,7 @@ type Waits = Map<string, Map<string, number>>;
 
 function listWaits(stuck: readonly Queue[]): Waits {
   const waits: Waits = new Map();
-  // HTTP callers don't have a process ID, so we can't tell them apart.
+  // Skip waiters without a process ID, such as HTTP callers, because we can't tell them apart.
   const all = stuck.flatMap(({ name, waiters }) =>
     waiters.filter(({ pid }) => pid).map((lockRequest) => ({ name, lockRequest })),
   );

@@ -218,7 +218,7 @@ function checkFailure({ name, lastRun }: LockSchedule): Finding[] {
 }
 
 function checkContention({ name, grantsPerSecond, meanWaitMs }: Contention): Finding[] {
-  // Little's law.
+  // By Little's law, the mean queue length is the grant rate times the mean wait.
   const meanWaiters = (grantsPerSecond * meanWaitMs) / 1_000;
   if (grantsPerSecond < HOT.grantsPerSecond || meanWaiters < HOT.meanWaiters) return [];
   const text = `"${name}" changes hands ${Math.round(grantsPerSecond)} times a second, and callers wait ${Math.round(meanWaitMs)} ms on average`;

@@ -80,7 +80,7 @@ function groupEffects(effects: readonly EffectReport[]): EffectReport[][] {
   const groups = new Map<string, EffectReport[]>();
   for (const effect of effects) {
     const kind = findEffectKind(effect);
-    // The failed job is the real cause, and retrying it finishes the effect.
+    // Report the failed job instead of its effect, because retrying the job finishes the effect.
     if (kind === 'unfinished-effect' && effect.job?.state === 'failed') continue;
     const key = `${kind} ${effect.job?.name ?? ''}`;
     if (!groups.get(key)?.push(effect)) groups.set(key, [effect]);

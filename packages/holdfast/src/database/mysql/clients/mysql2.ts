@@ -92,7 +92,7 @@ export function mysql2Driver({
 export async function connect(config: object, signal: AbortSignal): Promise<Query> {
   const mysql = await importPeer<Foreign>('mysql2', 'connecting outside the pool');
   signal.throwIfAborted();
-  // The query rejects with the same error.
+  // It's safe to ignore `error` events, because the query rejects with the same error.
   const connection = new mysql.Connection({ config }).on('error', () => {});
   onAbort(signal, () => {
     // An idle connection sends its quit packet immediately, which avoids a warning in the server's

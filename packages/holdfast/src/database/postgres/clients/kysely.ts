@@ -91,7 +91,7 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
   // Calling the callback clears the `query_timeout` timer.
   query.handleError = () => query.callback?.();
   await send(query);
-  // The client may still have been finishing an earlier query.
+  // If our fake query is still queued behind an earlier one, wait for it by sending a real query.
   if (!wire) await send('select 1');
   if (!wire) throw unsuitableClient("its connections don't come from pg");
   return wire;

@@ -38,7 +38,7 @@ export async function probeClient(
       () => undefined,
       (thrown: unknown) => thrown,
     );
-    // A lost connection says nothing about the client.
+    // Rethrow a lost connection, so that it isn't mistaken for the client's behavior.
     if (HoldfastError.is(error, 'unsupported', 'unavailable')) throw error;
     return error;
   };
