@@ -55,7 +55,7 @@ test('witnesses keep a second holder out across renewals, even if its backend gr
   expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
 });
 
-test('a leader survives one unresponsive witness, but steps down before its certificate expires if two are unresponsive', async () => {
+test('a leader steps down before its certificate expires if two witnesses are unresponsive', async () => {
   const { locks, witnesses } = await join('alice');
   silence('a');
   const leadership = await locks.election('a', { witnesses }).campaign();
@@ -123,7 +123,7 @@ test("an unresponsive witness doesn't delay a request that arrives just as the p
   expect(await pass(5_000, waiting)).toBeLessThan(500);
 });
 
-test('a holder stops retrying a witness that rejects it once slower witnesses form a quorum', async () => {
+test('a holder stops retrying a witness that rejects its request once the other witnesses form a quorum', async () => {
   const { lock } = await join('alice');
   let rejections = 0;
   group.network = async (sent) => {

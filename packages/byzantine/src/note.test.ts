@@ -19,7 +19,7 @@ const NOTE = `This is an example message.
 — example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=
 `;
 
-test("verifies the specification's example note, and rejects an altered note or key", () => {
+test('verifies the example from the signed note specification', () => {
   const key = parseVerifierKey(KEY);
   expect(key.text).toBe(KEY);
   expect(verifyNote(parseNote(NOTE), [key])).toHaveLength(1);

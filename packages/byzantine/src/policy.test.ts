@@ -92,7 +92,7 @@ test.each([
   [2, 3],
   [3, 3],
   [4, 4],
-])("a quorum of %i of %i has to declare that it doesn't tolerate faults", (needed, count) => {
+])('a quorum of %i of %i is rejected unless the policy says "tolerate 0"', (needed, count) => {
   const policy = writeQuorum(needed, count);
   expect(() => requiredSigners(parsePolicy(policy))).toThrow('add the line "tolerate 0"');
   expect(requiredSigners(parsePolicy(`${policy}\ntolerate 0`))).toBe(needed);

@@ -92,7 +92,7 @@ test("the guide's trial commands and first program run as written", async () => 
   expect(daemon.output()).toContain('3 of 4 witnesses, so the group tolerates f = 1');
 });
 
-test('the setup commands make keys private, and never overwrite an existing key', async () => {
+test('the setup commands create key files that only their owner can read', async () => {
   const home = temporaryDirectory();
   const [file, store] = [join(home, 'bob.key'), join(home, 'one')];
   const made = await witness('key', file, '--name', 'bob');
@@ -107,7 +107,7 @@ test('the setup commands make keys private, and never overwrite an existing key'
   expect([file, store].map((path) => statSync(path).mode & 0o777)).toEqual([0o600, 0o700]);
 });
 
-test("a witness signs with its own threshold share, and won't start without the matching one", async () => {
+test("a witness won't start without its own share of the threshold key", async () => {
   await using group = await startWitnesses({ count: 1, isThreshold: true });
   const lease = await certify(group.open('alice'), 'orders');
   // The certificate holds the group's 48-byte signature and the holder's 64-byte endorsement.
@@ -180,7 +180,7 @@ test.skipIf(!installed('faketime'))(
   },
 );
 
-test('a revoked holder loses its lock to the next holder, and its certificate is rejected', async () => {
+test('a revoked holder loses its lock to the next holder', async () => {
   await using group = await startWitnesses();
   const old = await certify(group.open('alice'), 'orders', 3_000);
   const policy = group.policy.replace(/^holder alice.*/m, '');

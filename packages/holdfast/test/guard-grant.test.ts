@@ -62,7 +62,7 @@ describe("a grant that's presented to a guard", () => {
     expect(JSON.parse(logged)).toMatchObject({ name: 'billing', attempt: 1, token });
   });
 
-  it("for one lock doesn't affect another lock's holder, no matter which was granted first", async () => {
+  it("isn't rejected because of a newer token for a different lock", async () => {
     await using single = await guardFiles(join(root, 'single'), { lock: 'all' });
     await using directory = await orders();
     const older = await client.acquire('orders/42');
@@ -80,7 +80,7 @@ describe("a grant that's presented to a guard", () => {
     await expect(stale).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('for another lock is rejected with an error that names the required lock', async () => {
+  it("is rejected if it's for a different lock than the guard requires", async () => {
     await using directory = await orders();
     const grant = await client.acquire('orders/43');
     await expect(
@@ -122,7 +122,7 @@ describe("a grant that's presented to a guard", () => {
     await directory.withFence(String(grant), (dir) => dir.write('ä.json', 'x'));
   });
 
-  it('for several locks can write all of their files in one commit', async () => {
+  it('can write the files of several locks in one commit if it holds all of them', async () => {
     await using directory = await orders();
     const both = await client.acquire(['orders/1', 'orders/2']);
     const changes = (['1.json', '2.json'] as const).map(
@@ -136,7 +136,7 @@ describe("a grant that's presented to a guard", () => {
     });
   });
 
-  it('for reading can read, excludes older writers, and cannot write', async () => {
+  it("can read but not write if it's a read lock", async () => {
     const lock = client.readWriteLock('report');
     const options = { lock: 'report', kind: 'read-write-lock' } as const;
     await using directory = await guardFiles(root, options);
@@ -167,7 +167,7 @@ describe("a grant that's presented to a guard", () => {
     });
   });
 
-  it('for a semaphore is only compared with grants for the same slot', async () => {
+  it("is only compared with grants for the same permit if it's from a semaphore", async () => {
     await using directory = await guardFiles(root, { lock: 'seats', kind: 'semaphore' });
     const seats = client.semaphore('seats', 2);
     const [one, two] = [await seats.acquire(), await seats.acquire()];
@@ -182,7 +182,7 @@ describe("a grant that's presented to a guard", () => {
     });
   });
 
-  it('from another backend is rejected if both backend IDs are known', async () => {
+  it("is rejected if it's from another backend and both backend IDs are known", async () => {
     await using directory = await orders();
     const show = (backendId: string) => ({ lock: 'orders/42', token: 5, backendId });
     await directory.withFence(show('a'), (dir) => dir.write('42.json', 'x'));
@@ -193,7 +193,7 @@ describe("a grant that's presented to a guard", () => {
     });
   });
 
-  it('from a restored backend is rejected until its tokens are advanced past the high-water mark', async () => {
+  it("is rejected after a backend restore until tokens are advanced past the guard's high-water mark", async () => {
     const marks: number[] = [];
     await using directory = await guardFiles(root, {
       lock: 'file',
@@ -231,7 +231,7 @@ describe('withLock', () => {
     [false, 'rejected'],
     [true, 'unknown'],
   ])(
-    '`withFence` reports a rejection (after a write: %s) with the outcome %s',
+    '`withFence` rejects a stale token (after an earlier write: %s) with the outcome %s',
     async (hasWritten, outcome) => {
       await using files = await open();
       const late = files.withFence({ lock: 'a', token: 1 }, async (dir) => {
@@ -269,7 +269,7 @@ describe('withLock', () => {
     expect(reported.mock.calls.flat()).toEqual(events);
   });
 
-  it('has an unknown outcome when it is rejected after a write through another guard', async () => {
+  it('reports the outcome `unknown` for a stale token if the callback already wrote through another guard', async () => {
     await using files = await guardFiles(join(root, 'state'), { locks: client, lock: 'a' });
     await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
     const work = files.withLock('a', async (dir, grant) => {
@@ -281,7 +281,7 @@ describe('withLock', () => {
   });
 
   it.each(['read-write-lock', 'semaphore'] as const)(
-    'suggests `withFence` for a %s',
+    'throws an error that suggests `withFence` if the guard is for a %s',
     async (kind) => {
       await using files = await open({ kind });
       await expect(files.withLock('a', () => {})).rejects.toThrow(
@@ -290,7 +290,7 @@ describe('withLock', () => {
     },
   );
 
-  it('reacquires the lock if high-water marks were pruned while it waited', async () => {
+  it('retries with a new token if the guard says that its token is too old', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const codes: string[] = [];
     await using files = await open({
@@ -310,7 +310,7 @@ describe('withLock', () => {
   });
 });
 
-test("one guard's `markRetention` doesn't fence off another guard's leader, even for new resources", async () => {
+test("one guard's `markRetention` doesn't affect another guard that shares its directory", async () => {
   const clock = new ManualClock({ wallMs: Date.now() });
   await using forgetful = await guardHttp(root, { clock, markRetention: '1s' });
   await using config = await guardHttp(root, { clock, lock: 'leader' });

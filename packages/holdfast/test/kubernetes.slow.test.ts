@@ -74,7 +74,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect((await read('crashed')).spec.holderIdentity).toBe('');
   });
 
-  test('deleting a Lease only revokes its own grant, and the next candidate waits until that has happened', async () => {
+  test("deleting a Lease revokes its holder's grant before the next candidate takes over", async () => {
     const locks = await open();
     const other = await locks.acquire('kept');
     const first = await locks.election('deleted').campaign();
@@ -89,7 +89,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect(other.held).toBe(true);
   });
 
-  test("`holdfast run` and `holdfast lead` work with a Lease, and reject options that it doesn't support", async () => {
+  test('`holdfast run` and `holdfast lead` work with a Lease', async () => {
     const env = {
       ...process.env,
       KUBECONFIG: cluster.configPath,
@@ -107,7 +107,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     await expect(run('run', 'command', '--shared')).rejects.toThrow('only support elections');
   });
 
-  test("contenders take turns with increasing tokens, and don't leave a Lease behind", async () => {
+  test('contenders take turns with increasing tokens', async () => {
     const [a, b] = [await open(), await open()];
     const tokens: number[] = [];
     const contend = (locks: KubernetesLockClient) =>
@@ -138,7 +138,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     await expect(read('closed')).rejects.toThrow(/^404/);
   });
 
-  test("other clients see the leader, and adding an annotation doesn't depose it", async () => {
+  test("adding an annotation to a Lease doesn't make its leader step down", async () => {
     const leadership = await (await open({ holder: 'ada', ttl: '1m' }))
       .election('seen')
       .campaign({ value: 'a' });
@@ -158,9 +158,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     expect((await read('seen')).metadata.annotations).toEqual({ team: 'x' });
   });
 
-  test('a guard can take locks, and rejects a replaced holder, whose release then has no effect', async ({
-    onTestFinished,
-  }) => {
+  test('a guard rejects a holder whose Lease has been taken over', async ({ onTestFinished }) => {
     const locks = await open({ ttl: '1m' });
     const directory = freshDirectory('leases');
     onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -225,7 +223,7 @@ describe.skipIf(!installed('kube-apiserver', 'etcd'))('Leases (needs kube-apiser
     });
   });
 
-  test("a resource version that's too large for a token is rejected, and leaves no Lease behind", async () => {
+  test("a resource version that's too large to use as a token is rejected", async () => {
     const locks = await open({ tokenOffset: Number.MAX_SAFE_INTEGER });
     await expect(locks.acquire('large')).rejects.toMatchObject(UNSUPPORTED);
     await locks.close();

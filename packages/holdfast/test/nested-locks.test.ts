@@ -31,7 +31,7 @@ test.each([
   { isWithin: true, balance: '150' },
   { isWithin: false, balance: '101' },
 ])(
-  'a paused holder that locks again to write leaves a balance of $balance (within: $isWithin)',
+  "`within` stops a paused holder's stale write through a nested lock (within: $isWithin, balance: $balance)",
   async ({ isWithin, balance }) => {
     await using files = await guardFiles(freshDirectory('nested'), {
       locks: other,
@@ -88,7 +88,7 @@ test.each([
   expect(work).not.toHaveBeenCalled();
 });
 
-test("an inner grant ends at the outer grant's deadline, and its lock is released after its callback", async () => {
+test("an inner grant ends at the outer grant's deadline", async () => {
   const within = await locks.acquire('outer');
   let seen: unknown;
   const work = async (inner: Grant): Promise<void> => {

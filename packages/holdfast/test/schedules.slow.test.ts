@@ -64,7 +64,7 @@ async function cronUntil(pattern: RegExp, ...args: string[]): Promise<void> {
   while (!pattern.test(await cron(...args).catch(() => ''))) await pause(100);
 }
 
-test('the example of docs/guides/without-a-database.md catches up on a run, and `holdfast cron` shows and removes it', async () => {
+test('the schedule in docs/guides/without-a-database.md catches up on a missed run', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
   const [, example = ''] =
     /\/\/ billing\.ts\n(.*?)```/s.exec(readFileSync('docs/guides/without-a-database.md', 'utf8')) ??

@@ -66,7 +66,7 @@ test.each<[string, () => Promise<unknown>]>([
   expect(await inner()).toBe('ran');
 });
 
-test('a nested call for its own lock warns after one second and fails after ten, both with its source location', async () => {
+test('a nested call for a lock that its caller holds fails after ten seconds', async () => {
   const clock = await speedUpTime();
   const line = Number(/:(\d+):\d+\)?$/m.exec(new Error().stack!)![1]);
   const credit = async () => void (await locks.withLock('a', () => {}));
@@ -95,7 +95,7 @@ test('a leader that campaigns for its own election fails with `deadlock`', async
   await expect(election.run(() => election.run(() => {}))).rejects.toMatchObject(DEADLOCK);
 });
 
-test('a task that the holder started without awaiting can wait for the lock, as can a call to another backend', async () => {
+test('a task that the holder started without awaiting it can wait for the same lock', async () => {
   await using other = await connect('memory:');
   let started: Promise<string> | undefined;
   void other.withLock('a', () => pause(50));
@@ -154,7 +154,7 @@ test("`holdTimeout` aborts a hung callback, and doesn't count the time spent wai
   });
 });
 
-test("a guard's handle can't write after `holdTimeout`, and a nested call for its lock fails with `deadlock`", async () => {
+test("a callback can't write through its guard after `holdTimeout`", async () => {
   await using files = await guardFiles(freshDirectory('slow'), { locks, lock: 'a' });
   let late: Promise<unknown> | undefined;
   const slow = files.withLock(

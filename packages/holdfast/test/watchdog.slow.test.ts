@@ -125,7 +125,7 @@ describe('the watchdog', () => {
     expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
   });
 
-  test('gives a blocked process most of the drift margin to end its session', async () => {
+  test("doesn't kill a blocked process that recovers within the drift margin", async () => {
     const steps = `const { session } = await locks.acquire('a');
       block(session.remainingMs + 200); await pause(1_000); console.log('survived');`;
     expect((await runWithClient('{ ttl: 2_000, drift: 0.4 }', steps)).output).toContain('survived');

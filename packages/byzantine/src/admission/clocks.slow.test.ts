@@ -61,7 +61,7 @@ test.each([
   ['are a day ahead from the start', DAY_MS, DAY_MS],
   ['jump a century ahead', 0, 36_500 * DAY_MS],
 ])(
-  'if the clocks %s and are then corrected, the suggested "ahead" line restores locks and guards',
+  'if the clocks %s and are then corrected, adding the policy line that the error suggests makes locks work again',
   async (_, atStartMs, laterMs) => {
     const { clock, group, pass, join, setAhead } = await start(atStartMs);
     setAhead(laterMs);
@@ -104,7 +104,7 @@ test.each([
   60_000,
 );
 
-test('witnesses report the clock change instead of a holder if a lock was renewed while the clocks were ahead', async () => {
+test('a lock that was renewed while the clocks were ahead is reported as a clock problem, not as held', async () => {
   const { pass, join, setAhead } = await start();
   const [alice, bob] = [await join('alice'), await join('bob')];
   await alice.lock('a').acquire();
@@ -157,7 +157,7 @@ test('a holder keeps its lock if the clocks jump forward during a renewal', asyn
   expect(grant.held).toBe(true);
 });
 
-test('after the clocks are set back, a lock is available again after the wait that the error suggests', async () => {
+test('after the clocks are set back, waiting as long as the error suggests is enough to get the lock', async () => {
   const { clock, group, pass, join, setAhead } = await start();
   await (await join('alice')).lock('a').acquire();
   setAhead(100_000);

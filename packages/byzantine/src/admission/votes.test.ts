@@ -67,7 +67,7 @@ async function restart(): Promise<void> {
   });
 }
 
-test('a witness blocks the next grant until the lease and the clock skew have passed, even after a restart and a replay', async () => {
+test("a restarted witness doesn't sign the next grant until the previous lease has expired, allowing for clock skew", async () => {
   const first = newGrant('alice');
   await first.ask('', first.expiresAtMs + 5_000);
   await first.ask();
@@ -77,7 +77,7 @@ test('a witness blocks the next grant until the lease and the clock skew have pa
   await newGrant('bob').ask();
 });
 
-test("only a grant's own key can release it, and its token can't be reused afterward", async () => {
+test("a grant can't be released with another grant's key", async () => {
   const first = newGrant('alice');
   await first.ask();
   await expect(first.release(group.keys.alice.secret)).rejects.toMatchObject({
@@ -119,7 +119,7 @@ test('a witness rejects invalid or unauthorized lease requests without storing a
   expect(await group.backends[0]!.records({ prefix: '', limit: 10 })).toEqual(before);
 });
 
-test('a witness that missed a grant only renews it if the request includes its unexpired certificate', async () => {
+test("a witness that missed a grant needs the grant's unexpired certificate to sign its renewal", async () => {
   const missed = newGrant('alice');
   const others = [{ lock: 'b' }, { expiresAtMs: clock.wall() + 5_000 }].map((changes) =>
     newGrant('alice', { token: missed.token, key: missed.key, ...changes }).certificate(),
@@ -141,7 +141,7 @@ test("a witness doesn't sign a pruned token again after its clock is set back", 
   await newGrant('bob').ask();
 });
 
-test("a replayed request can't revive a long, released lease after a shorter one has expired", async () => {
+test("replaying a request can't revive a released lease, even after the witness has pruned its votes", async () => {
   const long = newGrant('alice', { expiresAtMs: clock.wall() + 60_000 });
   await long.ask();
   await long.release();
@@ -150,7 +150,7 @@ test("a replayed request can't revive a long, released lease after a shorter one
   await expect(long.ask(long.certificate())).rejects.toThrow('is not above');
 });
 
-test("a holder that reaches its quota can't lock new names, but renewals and other holders still work", async () => {
+test("a holder that reaches its quota can't lock new names", async () => {
   const first = newGrant('alice');
   await first.ask();
   await restart();

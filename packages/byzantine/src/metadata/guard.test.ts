@@ -48,7 +48,7 @@ async function start() {
   };
 }
 
-test('reads reflect commits and deletions while one witness is down, and old records are cleaned up', async () => {
+test('reads reflect commits and deletions while one witness is down', async () => {
   const { group, orders, stored } = await start();
   group.network = (sent) => (sent.to === 'a' ? down() : group.deliver(sent));
   expect(await orders.list()).toEqual([]);
@@ -130,7 +130,7 @@ test('a commit succeeds exactly once if the sequencer applies it but reports an 
 test.each([
   ["can't be applied after the next holder's fence", true, undefined],
   ['is applied late if the next holder never fences (control)', false, 'late'],
-])('a withheld commit has an unknown outcome, and %s', async (_, isFenced, content) => {
+])('a commit that the sequencer withholds %s', async (_, isFenced, content) => {
   const { sequencer, open, orders, record } = await start();
   const giveUp = new AbortController();
   let withheld = '';
@@ -203,7 +203,7 @@ test('a holder can continue with a standby sequencer', async () => {
   });
 });
 
-test("if a later commit hides a commit's outcome, the holder doesn't retry and later calls fail too", async () => {
+test("a holder doesn't retry a commit if a later commit makes its outcome impossible to determine", async () => {
   const { locks, witnesses, sequencer, open, orders } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const guard = await open(async (request) => {
@@ -237,7 +237,7 @@ test('rejects an outdated state even if old witness responses are replayed', asy
   });
 });
 
-test("a witness only signs one commit for each number, and invalid proposals don't use up that vote", async () => {
+test('a witness never signs two different commits with the same sequence number', async () => {
   const { group, locks, witnesses, sequencer, log } = await start();
   await using grant = await locks.acquire('orders/42', { witnesses });
   const writer = await witnesses.verify(grant.certification!.certificate);
@@ -275,7 +275,7 @@ test("a witness only signs one commit for each number, and invalid proposals don
   }
 });
 
-test('a successor log includes a commit that was certified but not stored, and fences off the old sequencer', async () => {
+test('a successor log includes a commit that was certified but not stored', async () => {
   const { group, locks, witnesses, sequencer, open, record, log } = await start();
   const giveUp = new AbortController();
   const guard = await open(async (request) => {
@@ -297,7 +297,7 @@ test('a successor log includes a commit that was certified but not stored, and f
   await expect(sequencer.load()).rejects.toThrow('Use the newest policy');
 });
 
-test("rejects a log whose witnesses were replaced, and restores a store's missing leaf from the witnesses", async () => {
+test("a sequencer restores a record that's missing from its store by asking the witnesses", async () => {
   const { group, locks, witnesses, record, stored } = await start();
   await using others = await startLocalGroup();
   const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);
@@ -316,7 +316,7 @@ test("rejects a log whose witnesses were replaced, and restores a store's missin
   );
 });
 
-test("readers that ask for a future commit share one recovery, and don't block commits", async () => {
+test("a flood of reads for a commit that doesn't exist yet makes the sequencer recover only once", async () => {
   const { sequencer, record, orders } = await start();
   const recover = vi.spyOn(sequencer, 'recover');
   const flood = () =>
@@ -332,7 +332,7 @@ test("readers that ask for a future commit share one recovery, and don't block c
   await orders.verify('42.json', 'paid');
 });
 
-test("a reader doesn't share a recovery that may have started before the commit it needs", async () => {
+test('a read on a standby sequencer sees a commit that was made while the standby was recovering', async () => {
   const { locks, witnesses, record, log } = await start();
   const standby = new LogSequencer(locks, witnesses, key);
   const [started, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];

@@ -23,7 +23,7 @@ function copy(
   return { trie, messages };
 }
 
-test('a receiver can copy any trie in parts, and listChanges returns exactly what changed', async () => {
+test('a trie can be copied in parts, whatever it contains', async () => {
   await fc.assert(
     fc.property(batch, batch, (first, second) => {
       const older = update(null, first);
@@ -37,7 +37,7 @@ test('a receiver can copy any trie in parts, and listChanges returns exactly wha
   );
 });
 
-test("each message fits in a witness's response, and skips nodes that the receiver already has", () => {
+test("each message of a trie transfer fits in a witness's response", () => {
   const leaves = Array.from({ length: 2_000 }, (_, i): Update => [`${i}`.padEnd(500, '"'), 'x']);
   const older = update(null, leaves);
   const { trie, messages } = copy(older, null);
@@ -46,7 +46,7 @@ test("each message fits in a witness's response, and skips nodes that the receiv
   expect(copy(update(older, [['new', 'x']]), older).messages.join().length).toBeLessThan(30_000);
 });
 
-test('a receiver keeps its nodes when the root changes, until it has too many from other tries', () => {
+test('a trie transfer reuses the nodes that it already received if the root changes', () => {
   const build = (size: number, value: string) =>
     update(
       null,
@@ -65,7 +65,7 @@ test('a receiver keeps its nodes when the root changes, until it has too many fr
   expect(listGaps(receiver.fill(hashTrie(second), []))).toEqual([]);
 }, 60_000);
 
-test("a receiver ignores a part whose hash doesn't match the gap", () => {
+test("a trie transfer ignores a subtree that doesn't have the expected hash", () => {
   const [certified, forged] = ['paid', 'unpaid'].map((value) =>
     update(null, [
       ['a', value],

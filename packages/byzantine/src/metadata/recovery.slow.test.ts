@@ -89,7 +89,7 @@ test('a running sequencer with an outdated store catches up before it serves a r
   await writing.verify('2', 'refunded');
 });
 
-test('a log gets stuck if the sequencer loses a commit that witnesses voted for, but a successor log has every file', async () => {
+test('a successor log recovers every file after the sequencer loses a commit that some witnesses voted for', async () => {
   const { group, open, continueLog, orders } = await start();
   await record(orders, '1');
   group.network = (sent) =>
@@ -133,7 +133,7 @@ test.each([
   },
 );
 
-test('a witness that missed commits only signs again once it has their metadata, and deletes old records', async () => {
+test("a witness that missed commits doesn't sign again until it has their metadata", async () => {
   const { group, open, stop, orders } = await start();
   await record(orders, 'old');
   stop('a');
@@ -204,7 +204,7 @@ test.each(['its own store', 'a backup', 'an empty store'])(
   },
 );
 
-test("a witness that stored an unacknowledged commit joins the successor log after that log's first commit", async () => {
+test("a witness can join a successor log even if it stored a commit that the successor doesn't include", async () => {
   const { group, open, continueLog, stop, orders } = await start();
   await record(orders, '1');
   const policy = await continueLog();
@@ -241,7 +241,7 @@ test('a sequencer restored from a backup drops an old proposal whose holder has 
 });
 
 test.each(['/head', '/get-leaves'])(
-  "a successor's empty sequencer is unavailable while witnesses don't respond to %s",
+  "a successor log's new sequencer is unavailable while witnesses don't respond to %s",
   async (path) => {
     const { group, open, continueLog, orders } = await start();
     await record(orders, '1');

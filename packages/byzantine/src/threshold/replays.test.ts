@@ -61,7 +61,7 @@ async function start() {
   return { clock, group, locks, witnesses, grant, claims, recorded, send, writeProposal };
 }
 
-test('a witness only verifies the certificate of a commit that the sequencer has signed', async () => {
+test("a witness rejects a commit that the sequencer didn't sign, without spending time on its certificate", async () => {
   const { group, send, writeProposal } = await start();
   const unsigned = writeProposal(group.keys.bob);
   expect(await send('d', '/sign-commit', unsigned)).toEqual({ status: 403, operations: 0 });
@@ -74,7 +74,7 @@ test('a witness rejects a forged certificate even if the sequencer has signed th
   expect(await send('d', '/sign-commit', forged)).toEqual({ status: 403, operations: 1 });
 });
 
-test("a witness doesn't verify the certificate of a commit that the log has moved past", async () => {
+test('a witness rejects a replay of an old commit without spending time on its certificate', async () => {
   const { group, locks, witnesses, grant, recorded, send } = await start();
   const sequencer = new LogSequencer(locks, witnesses, logKey);
   const orders = await guardMetadata(sequencer, { locks, witnesses });
@@ -85,7 +85,7 @@ test("a witness doesn't verify the certificate of a commit that the log has move
   expect(await send('a', path, body)).toEqual({ status: 409, operations: 0 });
 });
 
-test("a witness doesn't verify the certificate in a renewal once it has expired", async () => {
+test('a witness rejects an expired renewal without spending time on its certificate', async () => {
   const { clock, group, locks, grant, claims, send } = await start();
   const { certificate } = grant.certification!;
   const renewal = writeRequest({ claims, certificate }, group.keys.alice.secret);

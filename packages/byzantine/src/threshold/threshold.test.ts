@@ -57,7 +57,7 @@ test('a guard with the threshold key also accepts a list of signatures', async (
   expect(await group.open().verify(await certify(list))).toMatchObject({ lock: `${locks}` });
 });
 
-test("a signature is only valid for its own claims, and outsiders can't trigger a slow check", async () => {
+test('a threshold signature that was copied from another certificate is rejected', async () => {
   const claims = await group.open().verify(await certify());
   const other = Buffer.from((await certify()).split('.')[2]!, 'base64url').subarray(0, 48);
   using checks = vi.spyOn(Worker.prototype, 'postMessage');
@@ -81,7 +81,7 @@ test('a witness reuses its signature share when it receives duplicates of a requ
   expect(signatures).not.toHaveBeenCalled();
 });
 
-test("two shares can't form a signature if the threshold is three, but can if it's two (control)", async () => {
+test("two signature shares aren't enough if the threshold is three", async () => {
   const holds = async (needed: number): Promise<boolean | undefined> => {
     const places = [3, 4_000_000_000, 5, 6];
     const { key, secrets } = (await calculate('deal', { needed, places }))!;

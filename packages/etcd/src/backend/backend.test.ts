@@ -86,7 +86,7 @@ async function setUp() {
 
 describe.each(['lose the request', 'lose the response'] as const)('when we %s', (fault) => {
   test.each([0, 1, 2, 3, 4, 5, 6, 7])(
-    'for transaction %i, the batch has the same results and delayed duplicates change nothing',
+    'for transaction %i of a batch, the batch still has the same results',
     async (at) => {
       const { apply, faults, backend, expectLateCopiesToDoNothing } = await setUp();
       await apply(write('taken', 'x'), lockRequest(1, 'held'));
@@ -143,7 +143,7 @@ describe('when etcd is full', () => {
     expect(await apply(lockRequest(2, 'a', 'exclusive', false))).toEqual(['requested']);
   });
 
-  test('the session is lost if a write with no response could still arrive', async () => {
+  test('a write that gets no response ends the session, because the write could still arrive', async () => {
     const { store, apply, faults } = await setUp();
     store.setFull(true);
     faults.push('lose the request');
@@ -153,7 +153,7 @@ describe('when etcd is full', () => {
     });
   });
 
-  test("deletes still work, and delayed duplicates of them don't remove newer keys", async () => {
+  test('deletes still work', async () => {
     const { store, apply, expectLateCopiesToDoNothing } = await setUp();
     await apply(lockRequest(1, 'a'), write('b', 'x'));
     store.setFull(true);
@@ -163,7 +163,7 @@ describe('when etcd is full', () => {
     await expectLateCopiesToDoNothing();
   });
 
-  test('a new session can only delete, and is lost once etcd has room again', async () => {
+  test("a new session can delete records, but can't request locks", async () => {
     const { store, apply, open } = await setUp();
     await apply(write('a', 'x'));
     store.setFull(true);
@@ -180,7 +180,7 @@ describe('when etcd is full', () => {
   });
 });
 
-test('acquiring and releasing 64 locks at once takes two transactions, and reuses the same keys', async () => {
+test('acquiring and releasing 64 locks at once takes two transactions', async () => {
   const { apply, sent } = await setUp();
   const ids = Array.from({ length: 64 }, (_, id) => id);
   const cycle = async (first: number) => {

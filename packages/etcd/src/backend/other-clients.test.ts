@@ -19,7 +19,7 @@ async function setUp() {
   };
 }
 
-test("a lock request is one leased key under the lock's name, and its token is that key's create revision", async () => {
+test("a lock's token is the create revision of its etcd key", async () => {
   const { kv, fixture } = await setUp();
   await withStore(fixture, async (store) => {
     const { token, session } = await store.request(store.a);

@@ -48,7 +48,7 @@ async function setUp(options: LockClientOptions = {}) {
   return { kv, connect };
 }
 
-it("an unrelated key with a lease doesn't count as a holder, and a forced release leaves it alone", async () => {
+it("an unrelated key with a lease doesn't count as a lock holder", async () => {
   const { kv, connect } = await setUp();
   const other = connect('b');
   const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
@@ -61,7 +61,7 @@ it("an unrelated key with a lease doesn't count as a holder, and a forced releas
   expect(await readKeys(kv, key)).toHaveLength(1);
 });
 
-it("a key that a holder stores under its lock's name with its own lease doesn't block the next holder", async () => {
+it("a holder's own data under its lock's prefix doesn't block the next holder, even if it uses the same lease", async () => {
   const { kv, connect } = await setUp();
   const [locks, other] = [connect('a'), connect('b')];
   await locks.withLock('orders/42', async ({ session }) => {

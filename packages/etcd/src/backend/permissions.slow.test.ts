@@ -99,7 +99,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('a restricted user', () => {
   );
 
   // Older etcd releases don't check permissions inside the nested transactions that a batch uses.
-  test("gets its own locks in batches, but can't slip another lock into one", async () => {
+  test('is denied a forbidden lock without affecting the allowed locks in the same batch', async () => {
     await using locks = await connectAs('all orders');
     const names = Array.from({ length: 100 }, (_, at) => (at === 5 ? 'secret' : `orders/${at}`));
     const results = await Promise.all(

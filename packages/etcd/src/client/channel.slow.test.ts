@@ -75,7 +75,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     expect(await putKey(await opened(`etcd+unix:${path}`), 'x')).toBe(2);
   });
 
-  it('logs in again when a watch or a renewal is the first to use an expired token', async () => {
+  it('logs in again when a watch or a renewal finds that the auth token has expired', async () => {
     const etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
     onTestFinished(() => etcd.stop());
     etcdctl(etcd, 'user', 'add', 'root:secret');
@@ -95,7 +95,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     expect((await watch.next()).value.events).toHaveLength(1);
   });
 
-  it('starts a watch on a stream whose token expired, after another call has logged in again', async () => {
+  it('can add a watch to a stream that was opened with an auth token that has since expired', async () => {
     await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
     etcdctl(etcd, 'user', 'add', 'root:secret');
     etcdctl(etcd, 'user', 'grant-role', 'root', 'root');
@@ -180,7 +180,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     expect((await within(watch.next(), 'the event')).value.events).toHaveLength(1);
   });
 
-  it('reports a temporary failure if every new login is invalid by the time it is used', async () => {
+  it('fails with `unavailable` if etcd keeps rejecting fresh auth tokens', async () => {
     await using etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
     requireLogins(etcd, {});
     const kv = await opened(`etcd://root:${PASSWORD}@127.0.0.1:${etcd.port}`);

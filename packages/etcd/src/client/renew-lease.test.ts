@@ -10,7 +10,7 @@ test.each([
   { code: 'unauthenticated', logins: 1 },
   { code: 'unavailable', logins: 0 },
 ] as const)(
-  'a renewal that fails with $code drops its connection, and only drops a rejected login',
+  'a renewal that fails with $code switches to a new connection',
   async ({ code, logins }) => {
     const clock = new ManualClock();
     const failure = new HoldfastError(code, 'failed');

@@ -128,7 +128,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('a watch', () => {
     expect(await collect(await startWatch(direct, 'big/', { startRevision }), 6)).toEqual(names);
   });
 
-  it("labels each batch with its last event's revision while it catches up", async () => {
+  it('reports the revision of the last event in each batch while it catches up', async () => {
     const startRevision = await putKey(direct, 'late');
     await putAll(namesUnder('late/', 2_500));
     const watch = await startWatch(direct, 'late/', { startRevision });

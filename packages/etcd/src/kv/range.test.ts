@@ -21,7 +21,7 @@ test('a prefix range contains exactly the keys that start with the prefix', asyn
   );
 });
 
-test('a prefix range skips trailing 0xff bytes, and has no end if that leaves nothing', () => {
+test('the end of a prefix range is correct if the prefix ends in 0xff bytes', () => {
   expect(prefixRange(Uint8Array.of(0x61, 0xff)).end).toEqual(Uint8Array.of(0x62));
   expect(prefixRange(Uint8Array.of(0xff, 0xff)).end).toEqual(Uint8Array.of(0));
 });

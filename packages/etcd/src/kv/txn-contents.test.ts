@@ -10,7 +10,7 @@ const remove: Operation = { type: 'delete', key: utf8('del') };
 const put: Operation = { type: 'put', key: utf8('put'), value: utf8('1') };
 const compare = [{ key: utf8('cmp'), target: 'value', result: '=', value: utf8('12') }] as const;
 
-test('the contents of a transaction include both branches and all nested transactions', () => {
+test('flattenTxn includes both branches and all nested transactions', () => {
   const inner: Operation = { type: 'txn', compare, success: [remove], failure: [put, read] };
   const request: TxnRequest = { compare, success: [read, inner], failure: [remove] };
   expect(flattenTxn(request)).toEqual({

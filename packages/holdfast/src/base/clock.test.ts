@@ -127,7 +127,7 @@ describe('the clock that counts sleep', () => {
     },
   );
 
-  test("doesn't mistake a jump in the reported uptime for sleep, and still counts the next suspension", () => {
+  test("doesn't mistake a jump in the reported uptime for sleep", () => {
     const { at, clock, run, suspend } = machine();
     for (const change of [480_000, -900_000, 480_000]) {
       at.uptime += change;

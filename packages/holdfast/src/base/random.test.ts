@@ -37,7 +37,7 @@ test('a chance of 0 is never true, and a chance of 1 is always true', () => {
   }
 });
 
-test("drawing from a fork doesn't change the parent's sequence", () => {
+test("drawing from a forked generator doesn't change the parent's sequence", () => {
   const [a, b] = [seededRandom(5), seededRandom(5)];
   const fork = a.fork();
   for (let i = 0; i < 10; i++) fork.next();

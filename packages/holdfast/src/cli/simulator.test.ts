@@ -24,7 +24,7 @@ test('a scenario is printed with a verdict for each variant, as text and as JSON
   expect(variants[0].figures[0]).toMatchObject({ theory: 0, measured: 0, agrees: true });
 });
 
-test('stale caches are reported as broken, even though theory predicts them', async () => {
+test('the cdn scenario is reported as broken because it leaves caches stale', async () => {
   expect(await print('run', 'cdn')).toMatch(
     /Broken\. Caches left stale: 18\.\d% \(must be 0%\)\.$/,
   );

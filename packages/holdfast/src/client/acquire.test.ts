@@ -33,7 +33,7 @@ describe.each(GRANTS)('a call for %s', (_, take) => {
     expect(ends).toEqual(new Set(['rejected', 'held']));
   });
 
-  it("has an unknown outcome if it's aborted during an outage, and later withdraws its lock request", async () => {
+  it("withdraws its lock request later if it's aborted during an outage", async () => {
     const { locks, link, pass, finish, queues } = await setUp();
     const kept = await locks.acquire('kept');
     const outage = link.inject(onMethod('apply', NEVER_ANSWERED));
@@ -111,7 +111,7 @@ it.each(LOCKS)(
   },
 );
 
-it("`tryAcquire` only returns undefined if the lock is held, not just because there's no response", async () => {
+it("`tryAcquire` doesn't mistake an unresponsive backend for a held lock", async () => {
   const { locks, other, link, finish } = await setUp();
   await other.acquire('taken');
   link.inject(onMethod('apply', NEVER_ARRIVES));
@@ -121,7 +121,7 @@ it("`tryAcquire` only returns undefined if the lock is held, not just because th
   });
 });
 
-it('a waiter fails and leaves the queue if the backend rejects its request for notices', async () => {
+it("a waiter fails if the backend doesn't allow it to subscribe to notifications", async () => {
   const { locks, other, link, pass, finish, queues } = await setUp();
   await other.acquire('a');
   link.inject(onMethod('notices', failWith('permission-denied')));
@@ -189,7 +189,7 @@ it("doesn't grant a lock that was forcibly released before the response arrived"
   expect(kept.held).toBe(true);
 });
 
-it("a nested lock waits behind another client's request for both locks until that request times out", async () => {
+it('a request for a free lock waits behind an earlier request for several locks that includes it', async () => {
   const { locks, other, pass } = await setUp();
   await locks.acquire('a');
   const both = trackSettlement(other.acquire(['a', 'b'], { waitTimeout: '1s' }));
@@ -201,7 +201,7 @@ it("a nested lock waits behind another client's request for both locks until tha
   expect([both.error, inner.value?.held]).toMatchObject([{ code: 'not-acquired' }, true]);
 });
 
-it('a call that holds a permit can wait for another, unless it already holds all of them', async () => {
+it('a call that holds a semaphore permit can wait for another permit, unless it already holds all of them', async () => {
   const { locks, pass } = await setUp();
   const semaphore = locks.semaphore('x', 2);
   const [first, within] = [await semaphore.acquire(), await semaphore.acquire()];

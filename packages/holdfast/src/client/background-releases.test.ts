@@ -38,7 +38,7 @@ async function hasSettled(call: Promise<unknown>): Promise<boolean> {
 }
 
 test.each([true, false])(
-  '`withLock` returns before its release is confirmed only with `releaseInBackground`: %s',
+  '`releaseInBackground` decides whether `withLock` returns before its release is confirmed: %s',
   async (option) => {
     const { locks } = await setUp(option);
     expect(await hasSettled(locks.withLock('a', nothing))).toBe(option);
@@ -62,7 +62,7 @@ const FINDS_FREE: Record<string, (locks: LockClient) => Promise<unknown>> = {
 };
 
 test.each(Object.entries(FINDS_FREE))(
-  'only other clients see the lock as held while its release is pending: %s',
+  'a client never sees a lock as held because of its own pending release: %s',
   async (_, findsFree) => {
     const { locks, other, deliver } = await setUp();
     await locks.withLock('a', nothing);
@@ -82,13 +82,13 @@ test("a pending release doesn't block other locks, or delay a call past its `wai
   await expect(limited).rejects.toMatchObject({ outcome: 'rejected' });
 });
 
-test("when two sessions release the same name, the second waits for the backend's response", async () => {
+test("a release isn't sent in the background if another session's release of the same lock is pending", async () => {
   const { locks } = await setUp();
   const inner = () => locks.semaphore('a', 2).run(nothing);
   expect(await hasSettled(locks.semaphore('a', 2, { ttl: '1m' }).run(inner))).toBe(false);
 });
 
-test("release() waits for the backend's response, and so does a `withLock` that had to queue", async () => {
+test("`withLock` doesn't release in the background if it had to wait for the lock", async () => {
   const { locks, other } = await setUp();
   await other.acquire('a');
   const worked = Promise.withResolvers<void>();

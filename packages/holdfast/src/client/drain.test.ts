@@ -61,7 +61,7 @@ test("a drain doesn't wait for a candidate, and rejects new schedules", async ()
   expect(work).not.toHaveBeenCalled();
 });
 
-test('a callback that outlives the drain loses its lock, and the lock delay then applies', async () => {
+test("a lock that's still held when the drain times out is lost", async () => {
   await using other = await connect('memory:');
   const log = vi.fn();
   const locks = await connect(other.backend, { log });
@@ -75,7 +75,7 @@ test('a callback that outlives the drain loses its lock, and the lock delay then
 });
 
 test.each(['run', 'lead'] as const)(
-  'the %s of a candidate ends only after the drain',
+  "a waiting candidate's `%s` call settles only after the client has drained and closed",
   async (call) => {
     await using leader = await connect('memory:');
     await leader.election('e').campaign();
@@ -106,7 +106,7 @@ test("a drain stops a leader that's running within another lock", async () => {
   await expect(running).resolves.toBeUndefined();
 });
 
-test('a drain waits until a cooldown has started', async () => {
+test('a drain waits for a pending `cooldown` call', async () => {
   const { locks, other, link, pass, finish } = await setUp();
   link.inject(onMethod('apply', delay(100)));
   const starting = locks.cooldown('a', '1h');
@@ -115,7 +115,7 @@ test('a drain waits until a cooldown has started', async () => {
   expect([isFirst, await other.tryAcquire('a')]).toEqual([true, undefined]);
 });
 
-test('closing a client only applies the lock delay to locks that it actually held', async () => {
+test("closing a client doesn't apply the lock delay to a lock that it was still waiting for", async () => {
   const { locks, other, pass, finish, queues } = await setUp();
   const held = await other.acquire('awaited');
   await locks.acquire('held', { lockDelay: '1h' });

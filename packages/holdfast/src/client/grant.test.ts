@@ -16,7 +16,7 @@ it("a listener that throws doesn't stop a lost session's other grants from endin
   expect(logged).toContain('A listener on the grant threw an error: Error: broken');
 });
 
-it('after a forced release, the holder gets the reason and releases its other locks', async () => {
+it('a holder is told why its lock was forcibly released', async () => {
   const { locks, other, pass, queues } = await setUp();
   const grant = await locks.acquire(['a', 'b']);
   await other.forceRelease('a', { reason: 'a jam' });
@@ -25,7 +25,7 @@ it('after a forced release, the holder gets the reason and releases its other lo
   expect([await queues(), grant.session.isIdle]).toEqual([[], true]);
 });
 
-it("a callback that's paused past its deadline fails with an unknown outcome and the likely causes", async () => {
+it("`withLock` fails with `lock-lost` if the process is paused past the lock's deadline", async () => {
   const { locks, clock } = await setUp();
   await expect(locks.withLock('a', () => clock.skip(15_000))).rejects.toMatchObject({
     code: 'lock-lost',
@@ -87,7 +87,7 @@ it('a grant that is acquired while the client closes is lost', async () => {
   expect(grants).toBeGreaterThan(0);
 });
 
-it("`wanted` resolves when any of the grant's locks gets a waiter, and doesn't poll until then", async () => {
+it("`grant.wanted` resolves when someone starts waiting for any of the grant's locks", async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const [follow, read] = [vi.spyOn(link, 'followHolders'), vi.spyOn(link, 'queues')];
   const grant = await locks.acquire(['a', 'b']);
@@ -105,7 +105,7 @@ it("`wanted` resolves when any of the grant's locks gets a waiter, and doesn't p
   await finish(Promise.all([grant.release(), next]));
 });
 
-it('`wanted` resolves with false when the grant ends or the client closes', async () => {
+it('`grant.wanted` resolves with false when the grant ends or the client closes', async () => {
   const { locks, finish } = await setUp();
   const [a, b] = [await locks.acquire('a'), await locks.acquire('b')];
   const [released, closed] = [a.wanted(), b.wanted()];

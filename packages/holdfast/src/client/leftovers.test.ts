@@ -11,7 +11,7 @@ test("timeouts and sessions don't leave timers behind", async () => {
   expect(clock.nextAlarmAt()).toBeUndefined();
 });
 
-test("`onWait` isn't called after the grant, even for a read that was in flight", async () => {
+test("`onWait` isn't called once the lock has been acquired", async () => {
   const { locks, other, link, pass } = await setUp();
   const held = await other.acquire('a');
   link.inject(onMethod('queues', delayResponse(500)));

@@ -5,7 +5,7 @@ import { ManualClock } from '../base/clock.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { retryLogger, toLogFunction } from './log.ts';
 
-test('a retry loop only logs its first failure and its first `epoch-regressed` error', () => {
+test("a retry loop doesn't log repeated failures, except for the first `epoch-regressed` error", () => {
   const lines: string[] = [];
   const logRetry = retryLogger(
     new ManualClock(),
@@ -22,7 +22,7 @@ test('a retry loop only logs its first failure and its first `epoch-regressed` e
   ]);
 });
 
-test('without a logger, the process gets one warning about long waits, and none for election candidates', () => {
+test('without a logger, long waits cause only one process warning', () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
   toLogFunction(undefined)('info', 'a candidate', { waitedMs: 2_000, isStandby: true });
   for (const message of ['first', 'second'])

@@ -70,7 +70,7 @@ it('a wait that times out names the holder, even if the backend has high latency
   });
 });
 
-it('many calls that wait for the same lock are logged once, and only read its holder', async () => {
+it('many calls that wait for the same lock produce only one log message', async () => {
   const { locks, other, link, pass, logged } = await setUp();
   await other.acquire('a');
   const reads = vi.spyOn(link, 'queues');

@@ -29,7 +29,7 @@ async function loseAnswerAndSession<T>(
 
 const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
 
-describe('if the response is lost along with the session,', () => {
+describe("if a write's response is lost and then its session is lost too,", () => {
   it('a counter increment has an unknown outcome, and is applied once', async () => {
     const { error, other } = await loseAnswerAndSession((locks) => locks.counter('c').add(1));
     expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
@@ -43,7 +43,7 @@ describe('if the response is lost along with the session,', () => {
     expect([error, await other.cell('job').get()]).toMatchObject([UNKNOWN, undefined]);
   });
 
-  it('a barrier that was closed again stays closed', async () => {
+  it("releasing a barrier doesn't undo a later `hold`", async () => {
     const { error, other } = await loseAnswerAndSession(
       (locks) => locks.barrier('gate').release(),
       (locks) => locks.barrier('gate').hold(),
@@ -54,7 +54,7 @@ describe('if the response is lost along with the session,', () => {
     });
   });
 
-  it('a unique claim still succeeds for its claimant', async () => {
+  it('claiming a unique name still succeeds', async () => {
     const { value, other } = await loseAnswerAndSession((locks) =>
       locks.unique('name').claim('ann'),
     );
@@ -76,7 +76,7 @@ it("a write that definitely wasn't applied is retried after an outage of any len
   expect(await finish(writing)).toBeGreaterThan(0);
 });
 
-it("an applied write isn't reported as rejected, even if its retry fails or it's aborted", async () => {
+it('a write that was applied is never reported as `rejected`', async () => {
   const { locks, link, pass, finish } = await setUp();
   const verdicts = [dropResponse(), failWith('unauthenticated', 'rejected'), delayResponse(50)];
   link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
@@ -112,7 +112,7 @@ it.each([
   },
 );
 
-it("a unique claim that's rejected on its first attempt reports that nothing changed", async () => {
+it('claiming a unique name has the outcome `rejected` if the first attempt is rejected', async () => {
   const { locks, tables } = await setUp();
   tables.isFull = true;
   await expect(locks.unique('ada').claim('1')).rejects.toMatchObject({

@@ -46,7 +46,7 @@ test("a wait that's cancelled before it starts doesn't take a slot", async () =>
   expect(limit.isIdle).toBe(true);
 });
 
-test('lets queues take turns, and skips the tasks in them that were aborted', async () => {
+test('lets its queues take turns', async () => {
   const limit = new ConcurrencyLimit(1);
   const started: string[] = [];
   const aborting = new AbortController();

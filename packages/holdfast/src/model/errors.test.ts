@@ -49,7 +49,7 @@ describe('a HoldfastError', () => {
     });
   });
 
-  test("for an abort is the signal's own HoldfastError, `deadline-exceeded`, or `cancelled`", () => {
+  test('gets its code from the abort reason when a signal aborts', () => {
     const own = new HoldfastError('session-lost', 'x');
     expect(abortError(AbortSignal.abort(own), 'rejected')).toBe(own);
     expect(abortError(AbortSignal.abort(own), 'unknown')).toMatchObject({

@@ -60,7 +60,7 @@ test("writes don't wait for a checkpoint, even if the table outgrows its reserve
   expect(write).toHaveBeenCalledOnce();
 });
 
-test('a checkpoint counts as behind when the journal has grown faster than the checkpoint has progressed', async () => {
+test('a checkpoint counts as behind schedule if the journal grows faster than the checkpoint is written', async () => {
   const writer = await open(directory, { checkpointEveryBytes: MIB });
   const write = stallCheckpoint();
   while (write.mock.calls.length === 0) await writer.write('large', LARGE);
@@ -164,7 +164,7 @@ test('reserving disk space during a checkpoint does not corrupt it', async () =>
   expect(loaded.recordBytes).toBe(table.recordBytes);
 });
 
-test('a checkpoint that is behind only yields to the event loop while it syncs', async () => {
+test("a checkpoint that's behind schedule doesn't yield to the event loop, except to sync", async () => {
   const table = new OrderedTable();
   for (let i = 0; i < 40; i++) table.put(utf8(`key-${i}`), new Uint8Array(200_000).fill(i));
   const checkpoints = new Checkpoints(directory, owning(1), async () => true);

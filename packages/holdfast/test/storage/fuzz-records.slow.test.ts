@@ -18,7 +18,7 @@ beforeAll(async () => {
 afterAll(() => rmSync(scratch, { recursive: true, force: true }));
 
 describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
-  test('corrupt input is read correctly or rejected, and a reader without checks is caught', async () => {
+  test('corrupt input is either read correctly or rejected', async () => {
     const target = targets.find((one) => one.name === name)!;
     const { result, leaksMemory } = await runChecked(
       name,
@@ -31,7 +31,7 @@ describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
     expect(careless.finding).toBeDefined();
   });
 
-  test('the reader without checks reads intact input correctly', async () => {
+  test('control: a reader without checks still reads intact input correctly', async () => {
     const target = targets.find((one) => one.name === name)!;
     expect(await target.careless(target.intact)).toBe(await target.read(target.intact));
   });

@@ -61,7 +61,7 @@ describe('after a checkpoint on a full disk, a crash before the next segment exi
     await new Checkpoints(directory, owning(term), async () => true).write(table, start);
   });
 
-  test('loses nothing on this start or the next', async () => {
+  test('loses no records, even if the store is reopened twice', async () => {
     expect(await countRecords(directory)).toBe(3);
     expect(await countRecords(directory)).toBe(3);
   });
@@ -105,7 +105,7 @@ test('updates the progress file in the background, in case of a crash', async ()
   await vi.waitFor(() => expect(recorded()).toBe(position.sequence), 5_000);
 });
 
-test('a paused owner that resumes cannot lower the progress file', () => {
+test("a paused owner that resumes can't roll back the position in the progress file", () => {
   raiseProgressFile(directory, 1, { term: 1, sequence: 7 });
   const before = readFileSync(join(directory, 'epoch'), 'utf8');
   raiseProgressFile(directory, 2, { term: 2, sequence: 9 });
@@ -122,7 +122,7 @@ test('a paused owner that resumes cannot lower the progress file', () => {
   });
 });
 
-test('a batch stored as a value is not mistaken for a later batch when the outer one is torn', () => {
+test("a value that looks like a journal batch isn't mistaken for one after a torn write", () => {
   const file = new Uint8Array(4 * SECTOR_BYTES);
   const options = { term: 1, previous: START, segmentBytes: file.length, salt: 5, isLast: false };
   writeBatchHead(file.subarray(SECTOR_BYTES), BATCH_HEAD, options);
@@ -183,7 +183,7 @@ test("closing a journal waits until the next owner's segment is reserved", async
   expect(hasReservedSegment(directory)).toBe(true);
 });
 
-test('rejects a journal that continues from a later owner', async () => {
+test("rejects a journal segment that claims to follow a newer owner's segment", async () => {
   const options = journalOptions(2);
   await (await Journal.open(options, { term: 3, sequence: 1, sum: 1 })).close();
   const start = { position: START, segment: { term: 1, number: 1 } };

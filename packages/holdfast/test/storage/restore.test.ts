@@ -54,12 +54,15 @@ describe('a restore', () => {
     { backup: AHEAD, recorded: 1, above: 1 },
     { backup: 1, recorded: AHEAD, above: 1 },
     { backup: 1, recorded: 1, above: AHEAD },
-  ])('starts above the highest token of %o', async ({ backup, recorded, above }) => {
-    raiseProgressFile(directory, 1, { lastToken: recorded });
-    const { lastToken } = await restore(backupAt(backup), directory, { above });
-    expect(lastToken).toBeGreaterThan(AHEAD);
-    expect(await nextToken(directory)).toBeGreaterThan(AHEAD);
-  });
+  ])(
+    'issues higher tokens than the backup, the directory, and the `above` option: %o',
+    async ({ backup, recorded, above }) => {
+      raiseProgressFile(directory, 1, { lastToken: recorded });
+      const { lastToken } = await restore(backupAt(backup), directory, { above });
+      expect(lastToken).toBeGreaterThan(AHEAD);
+      expect(await nextToken(directory)).toBeGreaterThan(AHEAD);
+    },
+  );
 
   test('only replaces a corrupt progress file if the operator gives a token', async () => {
     await restore(backupAt(1), directory);

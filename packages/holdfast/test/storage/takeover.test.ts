@@ -76,7 +76,7 @@ function startCheckpoint(): { readonly fd: number; readonly ino: number } {
   return { fd, ino: statSync(draft).ino };
 }
 
-describe('a new owner', () => {
+describe("a store's new owner", () => {
   test.each([
     damagedFile('journal-1-2'),
     missingFile('journal-1-2'),
@@ -142,7 +142,7 @@ describe('a new owner', () => {
     { deleted: /\.sock$|^owner-/, when: 'before' },
     { deleted: /^shared-/, when: 'after' },
   ])(
-    "never reuses a paused owner's open file, even if $deleted was deleted $when the takeover",
+    'never recycles a file that a paused owner has open, even if $deleted was deleted $when the takeover',
     async ({ deleted, when }) => {
       await open(directory);
       const unresponsiveSocket = ownerOf(directory)!.socket;
@@ -169,7 +169,7 @@ describe('a new owner', () => {
   );
 });
 
-describe('a replaced owner', () => {
+describe("a store's owner that has been replaced", () => {
   test('rejects reads, writes, and change streams with the same error, and can be closed', async () => {
     const former = await open(directory);
     await former.write('k0');
@@ -184,7 +184,7 @@ describe('a replaced owner', () => {
     expect([...(await (await open(directory)).versions('k')).keys()]).toEqual([0, 2]);
   });
 
-  test('acknowledges nothing even if its link is put back from a copy', async () => {
+  test('acknowledges nothing even if its ownership symlink is restored', async () => {
     const former = await open(directory);
     const link = join(directory, 'owner-1');
     const target = readlinkSync(link);
@@ -256,7 +256,7 @@ describe('an owner whose directory was replaced', () => {
   });
 
   test.runIf(process.platform === 'linux')(
-    'only removes its own files, even between two ownership checks',
+    "doesn't delete the new store's journal files",
     async () => {
       const former = await open(path, { checkpointEveryBytes: 2 ** 20 });
       const names = ['journal-0-1', 'journal-1-1'];

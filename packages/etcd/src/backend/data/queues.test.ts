@@ -29,7 +29,7 @@ function queuesOf(...entries: Entry[]) {
   });
 }
 
-test("etcdctl's locks and elections are read as exclusive requests in the current epoch, and only elections have a value", () => {
+test("etcdctl's locks and elections are read as exclusive lock requests", () => {
   expect(queuesOf(['jobs/7a', ''], ['boss/7a', 'me'])).toEqual([
     {
       name: 'boss',
@@ -77,7 +77,7 @@ test("a shared request waits behind another etcd client's request", () => {
   expect([queue!.holders.length, queue!.waiters.length]).toEqual([2, 2]);
 });
 
-test("a key only counts as a lock request if it's named after its lease or was moved to another session", () => {
+test("a key that merely looks like a lock request isn't treated as one", () => {
   expect(isLockRequest(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
   expect(isLockRequest(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
   expect(isLockRequest(toKv(['a/7a', '', 0n]))).toBe(false);

@@ -10,7 +10,7 @@ test.each<[string, number, (locks: LockClient, at: number) => Promise<unknown>]>
   ['permits', 16, (locks, at) => locks.semaphore(`s${at}`, 3).run(() => {})],
   ['non-waiting requests', 16, (locks, at) => locks.tryWithLock(`l${at}`, () => {})],
   ['requests for the same lock', 17, (locks) => locks.withLock('one', () => {})],
-])('with 40 concurrent %s, the first batch holds %d of them', async (_, length, call) => {
+])('with 40 concurrent %s, the first batch contains %d of them', async (_, length, call) => {
   await using backend = etcdBackend(createFakeKv());
   const apply = vi.spyOn(backend, 'apply');
   await using locks = await connect(backend);

@@ -15,7 +15,7 @@ const versionIs = (value: number): Compare => ({ key, target: 'version', result:
 describe.each([
   { name: 'short', comparisons: 1 },
   { name: 'close to the limit', comparisons: OPERATIONS_MAX - 1 },
-])('a guarded transaction that is $name', ({ comparisons }) => {
+])('a transaction with an epoch check that is $name', ({ comparisons }) => {
   const read: Operation = { type: 'range', key };
   const request = (version: number): TxnRequest => ({
     compare: Array.from({ length: comparisons }, () => versionIs(version)),

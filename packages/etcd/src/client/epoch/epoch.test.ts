@@ -9,7 +9,7 @@ const headerAt = (revision: number, clusterId = 1n) => ({
   revision,
 });
 
-it("a late response from before an accepted restore doesn't report that restore again", () => {
+it("a late response doesn't report a restore that the client has already accepted", () => {
   const epoch = new Epoch();
   epoch.confirm(headerAt(8), epoch.begin());
   const [first, second] = [epoch.begin(), epoch.begin()];
@@ -23,7 +23,7 @@ it("a late response from before an accepted restore doesn't report that restore 
   );
 });
 
-it("after a different cluster responds, the original is only accepted if its revision hasn't decreased", () => {
+it('a client that reached the wrong cluster accepts the original again, unless it was restored from older data', () => {
   const epoch = new Epoch();
   const confirm = (revision: number, clusterId?: bigint) =>
     epoch.confirm(headerAt(revision, clusterId), epoch.begin());

@@ -101,7 +101,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     newest.ensureHeld();
   });
 
-  it('a lock request retries if the epoch number was raised, but not if its own comparison failed', async () => {
+  it('a lock request is retried if another client has raised the epoch number', async () => {
     const { port } = await server();
     const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
@@ -142,7 +142,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
 
-  it("after a restore, the epoch number exceeds the restored one and every client's watch fails", async () => {
+  it("restoring etcd from a backup makes every client's watch fail", async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
     await (await kvAt(etcd.port)).raiseEpoch(1);

@@ -32,7 +32,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     },
   );
 
-  test('a waiter still gets its lock if its wait times out before the next poll', async () => {
+  test('a waiter that missed a notification checks once more before it times out, and gets its lock', async () => {
     const { pool } = poolWithoutListen(servers.direct.url, 'ignored');
     const clock = new ManualClock();
     const holder = await startClient(servers.direct.url);

@@ -69,7 +69,7 @@ async function ownerElsewhere(): Promise<ChildProcess> {
 }
 
 describe('two backends on one directory', () => {
-  test("the first becomes the owner, the second becomes its guest, and each sees the other's writes", async () => {
+  test("the first backend becomes the store's owner, and the second connects to it as a guest", async () => {
     const [first, second] = [await member(), await member()];
     expect([first.role, second.role]).toEqual(['owner', 'guest']);
     await put(first, 'a');
@@ -105,7 +105,7 @@ describe('two backends on one directory', () => {
     ]);
   });
 
-  test('recover when an internal error stops the store, and report the error if it persists', async () => {
+  test('recover when an internal error stops the store', async () => {
     const [first, second] = [await member(), await member()];
     const fail = (): never => {
       throw new TypeError('x is not a function');
@@ -185,7 +185,7 @@ describe('two backends on one directory', () => {
   });
 });
 
-describe('an owner in another process', () => {
+describe("a store's owner in another process", () => {
   test("is replaced immediately when it's killed, without losing acknowledged writes", async () => {
     const child = await ownerElsewhere();
     // With the default timeout, the test would also pass if the guest merely waited for it to
@@ -199,7 +199,7 @@ describe('an owner in another process', () => {
     expect(guest.role).toBe('owner');
   });
 
-  test('makes all calls wait for a single takeover while its directory is temporarily unavailable', async () => {
+  test('can be replaced once a damaged file that blocked the takeover is repaired', async () => {
     const child = await ownerElsewhere();
     const guest = await member();
     const progressFile = join(directory, 'epoch');

@@ -10,7 +10,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { nextTerm } from '../../storage/file/owner.ts';
 import { DirectoryBackend } from './backend.ts';
 
-test("a process whose directory was deleted neither creates a new store nor uses another process's", async () => {
+test("a process doesn't create or switch to a new store after its directory is deleted", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-deleted-'));
   onTestFinished(() => rmSync(root, { recursive: true, force: true }));
   const path = join(root, 'locks');

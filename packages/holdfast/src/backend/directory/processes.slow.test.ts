@@ -144,7 +144,7 @@ function statOf(startTicks: number, { state = 'S', flags = 0x400000, parent = 1 
   return `${state} ${parent} 1 1 0 -1 ${flags} 0 0 0 0 0 0 0 0 20 0 1 0 ${startTicks} 0 0`;
 }
 
-it('treats a process with an unreadable environment as a possible child only if it started after the holder', async () => {
+it("a process with an unreadable environment may be a dead holder's child, unless it started before the holder", async () => {
   const proc = await directory();
   const holder = 'process-1.sock pid:[1] 500';
   await mkdir(join(proc, 'self', 'ns'), { recursive: true });
@@ -159,7 +159,7 @@ it('treats a process with an unreadable environment as a possible child only if 
   expect(await mayHaveChildren(holder, proc)).toBe(true);
 });
 
-it('treats a reparented orphan as a possible child, but not a job started by an unrelated older process', async () => {
+it("an orphaned process may be a dead holder's child, but a process with an unrelated parent can't be", async () => {
   const proc = await directory();
   const withoutAncestors = 'process-1.sock pid:[1] 500';
   const identity = `${withoutAncestors} 30 1`;

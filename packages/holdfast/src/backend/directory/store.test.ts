@@ -45,7 +45,7 @@ describe('a session with a TTL of 10 s', () => {
     };
   }
 
-  test('gets a full TTL from the next owner, but no extra time from later short-lived owners', async () => {
+  test("gets a full TTL when the store is first reopened, but not each time it's reopened", async () => {
     const isHeld = await hold('process');
     for (const seconds of [50, 54, 59]) expect(await isHeld(seconds)).toBe(true);
     expect(await isHeld(60)).toBe(false);
@@ -58,7 +58,7 @@ describe('a session with a TTL of 10 s', () => {
     expect(await isHeld(18)).toBe(true);
   });
 
-  test('that outlives its process expires one TTL after its last renewal, but only if both clocks agree', async () => {
+  test('that outlives its process expires once both the wall clock and the uptime say that its TTL has passed', async () => {
     const isHeld = await hold('ttl');
     await isHeld(9, { renews: true });
     expect(await isHeld(18)).toBe(true);
@@ -68,7 +68,7 @@ describe('a session with a TTL of 10 s', () => {
     expect(await isHeld(900, { uptimeS: 1 })).toBe(false);
   });
 
-  test('expires across short-lived owners after the machine restarts', async () => {
+  test('expires after the machine restarts, even if no process keeps the store open for long', async () => {
     const isHeld = await hold('process');
     expect(await isHeld(1)).toBe(true);
     for (const uptimeS of [0, 2, 4, 6, 8])
@@ -83,7 +83,7 @@ describe('a session with a TTL of 10 s', () => {
   });
 });
 
-test("reads, notices, renewals, and duplicate batches don't write to the disk", async () => {
+test("reads, notifications, renewals, and duplicate batches don't write to the disk", async () => {
   const backend = await member(temporaryDirectory());
   const { id: session } = await backend.open(SESSION);
   const batch = { session, number: 1, operations: [lockRequest('a')] };
@@ -124,7 +124,7 @@ test("a failed change stream doesn't stop the store", async () => {
   expect(ownerOf(path)?.term).toBe(1);
 });
 
-test('a full store rejects puts, allows deletes, and limits the number of empty sessions', async () => {
+test('a full store rejects puts but allows deletes', async () => {
   const backend = await member(temporaryDirectory(), { quotaBytes: 100_000 });
   await put(backend, 'large', 'x'.repeat(100_000));
   expect(await put(backend, 'a')).toMatchObject({ type: 'rejected', code: 'no-space' });
@@ -135,7 +135,7 @@ test('a full store rejects puts, allows deletes, and limits the number of empty 
   expect(await put(backend, 'a')).toMatchObject({ type: 'written' });
 });
 
-test('short-lived clients that each take one lock keep the store under 2 MB and leave no records behind', async () => {
+test('short-lived clients that each take one lock keep the store under 2 MB', async () => {
   const path = temporaryDirectory();
   for (let job = 0; job < 20; job++) {
     const locks = await connect(path);
@@ -148,7 +148,7 @@ test('short-lived clients that each take one lock keep the store under 2 MB and 
 });
 
 test.each(['restore', 'copy'])(
-  "after a %s, a lock stays held for a full TTL, but can't be renewed",
+  'after a %s, an existing lock stays held for a full TTL',
   async (how) => {
     const [path, target] = [temporaryDirectory(), temporaryDirectory()];
     const clock = new ManualClock();

@@ -181,7 +181,7 @@ async function becomes(child: Peer, role: string): Promise<void> {
   }
 }
 
-describe('an owner that was stopped', () => {
+describe("a store's owner that was stopped", () => {
   test(
     'is replaced, resumes as a guest, and still holds its lock',
     async () => {
@@ -257,7 +257,7 @@ describe('an owner that was stopped', () => {
   );
 });
 
-describe('an owner with a blocked event loop', () => {
+describe("a store's owner with a blocked event loop", () => {
   const connected = async (ownerTimeout: number): Promise<{ client: LockClient; grant: Grant }> => {
     const client = await connect(`file:${directory}`, { ttl: 60_000, backend: { ownerTimeout } });
     clients.push(client);
@@ -315,7 +315,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    "is replaced even if it's only found to be unresponsive after the connection deadline",
+    'is replaced by a connecting process, even if that process has passed its connection deadline',
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
@@ -332,7 +332,7 @@ describe('an owner with a blocked event loop', () => {
   );
 
   test(
-    "is replaced by a waiting process when it's killed, even after the connection deadline",
+    "is replaced as soon as it's killed, even if the waiting process has passed its connection deadline",
     async () => {
       const owner = await peer(CLIENT);
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');

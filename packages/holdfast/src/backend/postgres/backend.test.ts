@@ -209,7 +209,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL backend', () => {
   });
 
   test.each(ROUTES)(
-    "if a batch's wait for the standby is canceled, only a later retry is acknowledged (%s)",
+    "a batch isn't acknowledged if its wait for the synchronous standby is canceled (%s)",
     async (route) => {
       const server = await startPostgres();
       onTestFinished(() => server.stop());

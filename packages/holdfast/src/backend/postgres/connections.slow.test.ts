@@ -31,7 +31,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     return urlFor(role);
   }
 
-  test('a client works with a single connection, and opens a second one when it can', async () => {
+  test('a client works even if it can only open one connection', async () => {
     const client = await startClient(await createRole('scarce', 1), { ttl: '1500ms' });
     const kept = await client.acquire('scarce/kept', { waitTimeout: '2s' });
     const other = await (await startClient(servers.direct.url)).acquire('scarce/awaited');
@@ -70,7 +70,7 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL backend', () =>
     await expectConnections('kept', 0);
   });
 
-  test('idle connections close even though a session that outlives its process still exists', async () => {
+  test("idle connections close even if a session that isn't tied to the process is still open", async () => {
     const clock = new ManualClock();
     await using backend = await open(await createRole('detached'), { clock });
     await openSession(backend);

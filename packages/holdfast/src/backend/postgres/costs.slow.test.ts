@@ -28,7 +28,7 @@ describe.skipIf(!hasPostgres)('the load on PostgreSQL', () => {
       expect(queries).toEqual(Array(40).fill('serve_plain'));
     });
 
-    test('a client without locks sends nothing but its contention summary, after one TTL', async () => {
+    test('an idle client ends its session, reports its contention statistics, and then stops sending queries', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const client = await startClient(pool, { ttl: 1_500 });
       // Only waits of at least 100 ms are reported, so the callback sleeps long enough to cause one
@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres)('the load on PostgreSQL', () => {
   });
 
   test.runIf(process.env.HOLDFAST_TEST_LONG)(
-    'a million lock names leave at most twice as many rows as 100,000 names do',
+    'the number of rows at most doubles between 100,000 and a million lock names',
     { timeout: 900_000 },
     async () => {
       const client = await startClient(servers.direct.url);

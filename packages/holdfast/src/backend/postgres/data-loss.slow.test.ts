@@ -130,7 +130,7 @@ describe.skipIf(!hasPostgres)('PostgreSQL after data loss', () => {
     await openSession(app);
   });
 
-  test("restoring a snapshot starts a new epoch if a client's batch is missing or the operator asks for one", async () => {
+  test('a new epoch starts when a client notices that a restored snapshot is missing its last batch', async () => {
     const grants = [await grantOnce()];
     await using backend = await open(servers.direct.url);
     const session = await openSession(backend);

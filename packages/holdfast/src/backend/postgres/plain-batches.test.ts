@@ -24,7 +24,7 @@ import { open } from './open.ts';
 
 const release = (id: number): Operation => ({ type: 'release', id });
 
-describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
+describe.skipIf(!hasPostgres)('simple lock requests and releases on PostgreSQL', () => {
   const { servers, sql, urlFor } = usePostgres();
 
   test("a retried batch gets the same results, even though they weren't stored", async () => {
@@ -44,7 +44,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect(await session.repeat(...batch)).toEqual(results);
   });
 
-  test('a batch sees the lock request that it waited for, even if the default isolation is repeatable read', async () => {
+  test("concurrent requests can't both get a lock, even if the default isolation is repeatable read", async () => {
     await sql(`create role careful superuser login;
       alter role careful set default_transaction_isolation = 'repeatable read'`);
     await using one = await open(urlFor('careful'));
@@ -107,7 +107,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   });
 
   test.each(ROUTES)(
-    "only a release that doesn't hand the lock to a waiter is acknowledged without the standby (%s)",
+    "a release doesn't wait for the synchronous standby unless it hands the lock to a waiter (%s)",
     async (route) => {
       const settings = { synchronous_commit: 'off', client_min_messages: 'error' };
       await using server = await startPostgres({ settings });
@@ -138,7 +138,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
   );
 
   test.each(['batch', 'renewal'])(
-    'releases that a crash undid are sent again with the next %s',
+    'releases that were lost in a server crash are sent again with the next %s',
     async (next) => {
       let server = await startPostgres({ settings: { wal_writer_delay: '10s' } });
       onTestFinished(() => server.stop());
@@ -181,7 +181,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     },
   );
 
-  test('a session with 30,000 names can be held and expired without overflowing a small lock table', {
+  test("a session with 30,000 locks doesn't exhaust a low `max_locks_per_transaction`", {
     timeout: 120_000,
   }, async () => {
     await using server = await startPostgres({
@@ -197,7 +197,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     expect((await server.psql('select count(*) from holdfast.lock_request')).stdout).toBe('1');
   });
 
-  test('logging a wait only reads the holder, not the other waiters', async () => {
+  test("logging who holds a lock doesn't read its waiters", async () => {
     const client = await startClient(servers.direct.url);
     const { backend } = client;
     const read = backend.queues.bind(backend);

@@ -42,7 +42,7 @@ interface Wire {
 }
 const wireOf = (client: pg.Client): Wire => (client as unknown as { connection: Wire }).connection;
 
-describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
+describe.skipIf(!hasPostgres)('a transaction that holds a lock', () => {
   const { servers, sql, urlFor } = usePostgres();
   beforeAll(async () => {
     await using backend = await open(servers.direct.url);

@@ -44,7 +44,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     await other.close();
   });
 
-  test('an uncontended lock takes two calls, and a release notifies only the next waiter', async () => {
+  test('acquiring and releasing an uncontended lock takes two calls', async () => {
     const grant = await locks.acquire('a');
     await pause(500);
     expect(await count('evalsha', () => locks.withLock('b', () => {}))).toBe(2);
@@ -62,7 +62,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     expect(await count('evalsha', () => pause(1_000))).toBe(0);
   });
 
-  test('a session with 5,000 locks is listed and cleaned up in small steps, leaving no keys behind', async () => {
+  test('a session with 5,000 locks is listed and cleaned up in small batches', async () => {
     const before = await sizes();
     const [grant] = await times(5_000, (i) => locks.acquire(`seats/${i}`));
     const page = await locks.backend.queues({ prefix: 'seats/', limit: 4_999 });
@@ -86,7 +86,7 @@ describe.skipIf(!installed('redis-server'))('the backend on Redis', () => {
     expect(await count('evalsha', () => writer.release().then(() => all))).toBeGreaterThan(3);
   });
 
-  test('changes are pruned after a minute, and a change stream that missed one reloads', async () => {
+  test('a change stream reloads if a change that it missed has been pruned', async () => {
     const put = (key: string) => locks.transact((tx) => tx.put(key, 'yes'));
     const changes = locks.backend
       .followRecords('r/', AbortSignal.timeout(20_000))

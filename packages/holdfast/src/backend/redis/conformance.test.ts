@@ -136,7 +136,9 @@ for (const { name, program, isCluster, hasShortPath, client } of SETUPS) {
       for (const { name, run } of suite)
         (name.startsWith('a full store') ? it : it.concurrent)(name, run);
     });
-    it(`${name}: the suite used the fast path only where it was meant to`, async ({ annotate }) => {
+    it(`${name}: the suite used the fast path if, and only if, this setup supports it`, async ({
+      annotate,
+    }) => {
       const { short, general } = await countPaths(...nodes);
       await annotate(`${short} short calls, ${general} general calls`);
       if (hasShortPath) expect(short - openings).toBeGreaterThan(25);

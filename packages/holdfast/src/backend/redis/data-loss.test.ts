@@ -69,7 +69,7 @@ const LOSSES: Record<
 
 describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data', () => {
   test.for(Object.keys(LOSSES))(
-    'after %s, the holder stops first, tokens keep increasing, and the backend ID is unchanged',
+    "after %s, the lock isn't granted again until the old holder has stopped",
     async (loss, context) => {
       const world = await setUp(context);
       const [first, second] = [await world.join(), await world.join()];
@@ -89,7 +89,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
   );
 
   test.for(Object.keys(LOSSES).slice(0, -1))(
-    'a newly started process detects %s, unless Redis is empty',
+    'a newly started process issues higher tokens after %s',
     async (loss, context) => {
       const world = await setUp(context);
       const first = await world.join();
@@ -124,7 +124,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
   );
 
   test.for(['a flush', 'a failover to a lagging replica', 'a switch to an empty server'])(
-    "the pause in granting locks after %s isn't measured from the server's start time",
+    'new locks are delayed after %s, even if the server has been up for longer than a TTL',
     async (loss, context) => {
       const world = await setUp(context);
       const locks = await world.join();
@@ -178,7 +178,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     });
   });
 
-  test('a connected client preserves advanced tokens and a new backend ID across a flush', async (context) => {
+  test('a connected client restores the advanced tokens and the backend ID after FLUSHALL', async (context) => {
     const { server, join } = await setUp(context);
     const { backend } = await join();
     const { epoch, lastToken } = await backend.status();

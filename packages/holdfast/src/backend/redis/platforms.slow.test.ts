@@ -109,7 +109,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     await expect(connect(server.url)).rejects.toMatchObject(refused(/cmsgpack.*Valkey/));
   });
 
-  test('clients with and without INFO share an epoch and the fast path, and add nothing to the ACL log', async () => {
+  test('clients with and without permission for INFO can share locks without adding to the ACL log', async () => {
     await using server = await startRedis(TWO_USERS);
     await using limited = await connect(limitedUrl(server));
     const { epoch } = await limited.backend.status();
@@ -134,7 +134,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
     expect(await readEpoch(server.url)).not.toBe(epoch);
   });
 
-  test('a session survives losing permission for INFO, which is retried after an hour', async () => {
+  test('a session survives losing permission for INFO', async () => {
     await using server = await startRedis();
     let skippedMs = 0;
     const clock: Clock = {
@@ -190,7 +190,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
   });
 
   test.for([{ ...lockRequest('b'), id: 2 }, { type: 'release', id: 1 } as const])(
-    "a session can't be renewed after its $type was silently lost",
+    "a session can't be renewed if Redis lost its last $type operation in an undetected restart",
     async (operation) => {
       await using server = await startRedis(TWO_USERS);
       await using backend = await open(limitedUrl(server));

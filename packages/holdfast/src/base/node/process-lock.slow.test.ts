@@ -138,7 +138,7 @@ describe('a lock between processes', () => {
     }
   }, 60_000);
 
-  test("can't be taken by a resumed process that saw it free long ago", async () => {
+  test("can't be stolen by a process that saw it free and was then paused", async () => {
     const first = new ProcessLock(directory);
     await first.run(() => {});
     await first.close();
@@ -227,7 +227,7 @@ describe('a lock between processes', () => {
     expect(lockFiles().length).toBeLessThan(5);
   }, 60_000);
 
-  test("works in a copied directory without sockets, but fails if a live holder's socket is deleted", async () => {
+  test('can be taken in a copy of its directory that was made while it was held', async () => {
     const lock = new ProcessLock(directory);
     const copy = mkdtempSync(join(tmpdir(), 'holdfast-process-lock-'));
     await lock.run(async () => {

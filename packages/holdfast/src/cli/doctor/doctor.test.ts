@@ -79,7 +79,7 @@ test.skipIf(!installed(...postgresCommands))(
   },
 );
 
-test("doctor recommends starting a new epoch after a restore that didn't start one", () => {
+test("doctor recommends `store advance` if a guard has seen a token as high as the backend's newest", () => {
   const [known, backendId] = [[{ token: 9, backendId: 'a' }], 'a'];
   expect(compareWithGuard('x', known, { token: 10, backendId }).state).toBe('ok');
   expect(compareWithGuard('x', known, { token: 9, backendId })).toMatchObject({
@@ -166,7 +166,7 @@ test('without --json, doctor prints its advice after the table', async () => {
   expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: Locks can't be .*\n$/);
 });
 
-test("doctor compares a guard's token with the backend's unless their backend IDs are known to differ", () => {
+test("doctor reports a fault if a guard's token is ahead of the backend's, unless it's from another backend", () => {
   const fresh = { token: 5, backendId: 'a' };
   expect(compareWithGuard('x', [{ token: 9 }], fresh).state).toBe('fault');
   expect(compareWithGuard('x', [{ token: 9, backendId: 'b' }], { token: 5 }).state).toBe('fault');

@@ -44,7 +44,7 @@ test("refuses to open a path that isn't a character device", async () => {
   await expect(openDevice(path, options)).rejects.toThrow('is not a character device');
 });
 
-test('a network device gets every byte written before the close, even if it sends a status meanwhile', async () => {
+test('a network device gets every byte written before the close, even if it sends data back meanwhile', async () => {
   await using server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const accepted = once(server, 'connection');

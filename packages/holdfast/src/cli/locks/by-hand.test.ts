@@ -131,7 +131,7 @@ test('a manually taken lock can be renewed, and can only be released once', asyn
   expect((await store.run(renew, grant, '--ttl=5m')).code).toBe(EXIT.lost);
 });
 
-test('take holds for ten minutes by default, and --try names the holder', async () => {
+test('take holds a lock for ten minutes by default', async () => {
   await taken('deploy');
   const { holder } = await (await store.connectAs('ann')).inspect('deploy');
   expect(Math.round(holder!.ttlLeftMs! / 60_000)).toBe(10);

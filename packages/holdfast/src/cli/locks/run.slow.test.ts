@@ -208,7 +208,7 @@ describe('holdfast run', () => {
     expect(ran).toMatchObject({ code: 0, out: 'done\n' });
   });
 
-  test.concurrent('forwards signals, and waits for the command to exit', async (context) => {
+  test.concurrent('forwards signals to the command', async (context) => {
     const { start, untilExists } = workplace(context);
     const script = `trap 'touch again' HUP; trap 'sleep 0.2; echo ended; exit 5' TERM
       touch begun; while :; do sleep 0.05; done`;
@@ -220,7 +220,7 @@ describe('holdfast run', () => {
     expect(await ran).toMatchObject({ code: 5, out: 'ended\n' });
   });
 
-  test.concurrent('a program started by a wrapper script survives SIGHUP, and has time to clean up after SIGTERM', async (context) => {
+  test.concurrent('gives a program that a wrapper script started time to clean up after SIGTERM', async (context) => {
     const { start, path, untilExists } = workplace(context);
     const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
     const script = `trap 'touch again' HUP; sh -c "$0" & while :; do sleep 0.05; done`;
@@ -366,7 +366,7 @@ test.concurrent('holdfast lead exits on a signal while it waits to become the le
   expect((await ran).code).toBe(143);
 });
 
-test.concurrent('the shell and a program share a lock through its owner', async (context) => {
+test.concurrent('the CLI and a program can share a lock by using the same owner name', async (context) => {
   const { holdfast, path } = workplace(context);
   const { out: grant } = await holdfast('lock', 'take', 'a', '--owner', 'build-81');
   const { token } = JSON.parse(grant);
@@ -488,7 +488,7 @@ test.concurrent.for([
   },
 );
 
-test.concurrent('`lead` and `cron` wait longer than `run` for an unreachable server, and exit on a signal', async (context) => {
+test.concurrent('`lead` and `cron` wait longer than `run` for an unreachable server', async (context) => {
   const { start, holdfast } = workplace(context);
   const url = ['--url', 'etcd://127.0.0.1:1'];
   const lead = start('lead', 'e', ...url, '--', 'true');

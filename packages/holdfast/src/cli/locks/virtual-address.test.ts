@@ -51,7 +51,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       rmSync(directory, { recursive: true, force: true });
     });
 
-    test('gets the remaining time in whole seconds, minus the time needed to run it and to remove the address', async () => {
+    test('is told how many seconds are left, minus a safety margin', async () => {
       const write = ['sh', '-c', `echo $0 > ${path('left')}`, 'LIFETIME'];
       expect(await runBefore(uptime() + 9.9, write)).toBeUndefined();
       expect(['6', '7']).toContain(readFileSync(path('left'), 'utf8').trim());
@@ -90,7 +90,7 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
       expect(existsSync(path('late'))).toBe(true);
     });
 
-    test("an address whose lifetime can't be extended is removed before the lock is released", async () => {
+    test("a virtual address that can't be renewed is removed before the lock is released", async () => {
       const ip = `#!/bin/sh
         echo $2 >> ${path('log')}
         [ $2 = delete ] || ! [ -e ${path('broken')} ] || { echo "no such device" >&2; exit 1; }`;

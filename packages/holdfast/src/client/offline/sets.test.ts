@@ -146,7 +146,7 @@ describe('an observed-remove set', () => {
     expect([...other]).toEqual(['a', 'b', 'c']);
   });
 
-  it('control: two replicas loaded from one string lose additions, which a merge reports when it can tell', () => {
+  it('control: two replicas that are parsed from the same string can lose additions', () => {
     const text = String(new ObservedRemoveSet());
     const [one, two] = [ObservedRemoveSet.parse(text), ObservedRemoveSet.parse(text)];
     one.add('a');

@@ -5,7 +5,7 @@ import { trackSettlement } from '../../../../../test/suites/primitives/world.ts'
 import { delayResponse, onMethod } from '../../testing/verdicts.ts';
 
 it.each([true, false])(
-  'a waiter that missed updates only continues if the barrier was open in the meantime: %s',
+  'a waiter that missed updates continues if, and only if, the barrier opened in the meantime: %s',
   async (wasOpen) => {
     const { locks, other, link, pass } = await setUp();
     await other.barrier('x').hold();
@@ -44,7 +44,7 @@ it.each([0, 600])(
   },
 );
 
-it('waiters share one stream, which outlives the first waiter', async () => {
+it("a barrier's waiters share one change stream, even after the first waiter times out", async () => {
   const { locks, link, pass, finish } = await setUp();
   await locks.barrier('x').hold();
   const streams = vi.spyOn(link, 'followRecords');

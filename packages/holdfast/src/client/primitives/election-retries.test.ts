@@ -48,7 +48,7 @@ test.each([
   new HoldfastError('lock-lost', 'Another lock was lost.'),
   new HoldfastError('closed', 'Another client was closed.'),
   new HoldfastError('invalid-argument', 'Another call was invalid.'),
-])('logs the error, resigns, and leads again after the callback throws %s', async (error) => {
+])('`lead` campaigns again after its callback throws %s', async (error) => {
   const { election, errors, untilFailures, elapse } = setUp();
   const callback = vi.fn().mockRejectedValueOnce(error);
   const leading = election.lead(callback);
@@ -62,14 +62,14 @@ test.each([
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
-test('leads again after a callback resigns and then throws', async () => {
+test('`lead` campaigns again after its callback resigns and then throws', async () => {
   const { election, elapse } = setUp();
   const callback = vi.fn().mockImplementationOnce(({ resign }) => resign().then(fail));
   await Promise.all([election.lead(callback), elapse(1)]);
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
-test("resigns and tries again if a guard doesn't respond", async () => {
+test("`lead` resigns and tries again if a guard doesn't respond", async () => {
   const { election, errors, elapse } = setUp();
   const fence = vi.fn(async () => {}).mockReturnValueOnce(new Promise(() => {}));
   const callback = vi.fn();
@@ -78,13 +78,13 @@ test("resigns and tries again if a guard doesn't respond", async () => {
   expect(callback).toHaveBeenCalledOnce();
 });
 
-test('rejects if a guard has been closed', async () => {
+test('`lead` rejects if one of its guards has been closed', async () => {
   const { election } = setUp();
   const fence = () => Promise.reject(new HoldfastError('closed', 'The guard has been closed.'));
   await expect(election.lead(fail, { guards: [{ fence }] })).rejects.toThrow('has been closed');
 });
 
-test('doubles the backoff up to one TTL, and resets it after a long term as leader', async () => {
+test('`lead` doubles its backoff after each failure, up to one TTL', async () => {
   const { election, clock, elapse } = setUp('5s');
   const startsMs: number[] = [];
   const leading = election.lead(async () => {
@@ -97,7 +97,7 @@ test('doubles the backoff up to one TTL, and resets it after a long term as lead
   expect(gapsMs).toEqual([1_000, 2_000, 4_000, 5_000, 5_000, 61_000]);
 });
 
-test("doesn't campaign again until the callback has settled", async () => {
+test("`lead` doesn't campaign again until its callback has settled", async () => {
   const { election, locks, elapse } = setUp();
   let finish = (): void => {};
   const callback = vi.fn().mockImplementationOnce(async () => {
@@ -113,14 +113,14 @@ test("doesn't campaign again until the callback has settled", async () => {
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
-test('resigns and rejects when the callback throws NonRetryableError', async () => {
+test('`lead` rejects when its callback throws NonRetryableError', async () => {
   const { election } = setUp();
   const error = new NonRetryableError('The feed is gone.');
   await expect(election.lead(() => Promise.reject(error))).rejects.toBe(error);
   expect(await election.leader()).toBeUndefined();
 });
 
-test('campaigns again after a guard throws a plain error', async () => {
+test('`lead` campaigns again after a guard throws a plain error', async () => {
   const { election, elapse } = setUp();
   const fence = vi.fn().mockRejectedValueOnce(new Error('connection refused'));
   const callback = vi.fn();
@@ -129,14 +129,14 @@ test('campaigns again after a guard throws a plain error', async () => {
 });
 
 test.each([{ waitTimeout: '1s' }, { guards: ['none'] }, { within: 'none' }, { value: 1 }])(
-  'rejects the invalid options %j instead of retrying',
+  '`lead` rejects the invalid options %j instead of retrying',
   async (options) => {
     const leading = setUp().election.lead(() => {}, options as never);
     await expect(leading).rejects.toMatchObject({ code: 'invalid-argument' });
   },
 );
 
-test.each(['signal', 'close', 'drain'])('resolves during a backoff on %s', async (how) => {
+test.each(['signal', 'close', 'drain'])('`lead` resolves during a backoff on %s', async (how) => {
   const { election, locks, untilFailures, errors } = setUp();
   const stop = new AbortController();
   const leading = election.lead(fail, { signal: stop.signal });
@@ -147,7 +147,7 @@ test.each(['signal', 'close', 'drain'])('resolves during a backoff on %s', async
   expect(errors).toHaveLength(1);
 });
 
-test('rejects during a backoff when the enclosing lock is lost', async () => {
+test('`lead` rejects during a backoff if the enclosing lock is lost', async () => {
   const { election, locks, untilFailures } = setUp();
   const leading = election.lead(fail, { within: await locks.acquire('outer') });
   const rejection = expect(leading).rejects.toMatchObject({ code: 'lock-lost' });
@@ -156,7 +156,7 @@ test('rejects during a backoff when the enclosing lock is lost', async () => {
   await rejection;
 });
 
-test('resolves when the call that holds the enclosing lock is cancelled', async () => {
+test('`lead` resolves when the call that holds the enclosing lock is canceled', async () => {
   const { election, locks } = setUp();
   const stop = new AbortController();
   const callback = vi.fn(({ signal }: Leadership) => {
@@ -169,7 +169,7 @@ test('resolves when the call that holds the enclosing lock is cancelled', async 
   expect(callback).toHaveBeenCalledOnce();
 });
 
-test('keeps a single failure record for a leader that keeps failing, until it recovers', async () => {
+test('a leader that keeps failing is reported as a problem until it recovers', async () => {
   const { election, locks, elapse } = setUp();
   const findings = async () => (await survey(locks.context)).findings;
   const callback = vi.fn<(leadership: Leadership) => unknown>(fail);
@@ -188,7 +188,7 @@ test('keeps a single failure record for a leader that keeps failing, until it re
   await leading;
 });
 
-test("doesn't leave a session behind if the backend can't store the report", async () => {
+test("`lead` doesn't leak a session if the backend can't record the leader's failures", async () => {
   const { backend, election, locks, elapse } = setUp();
   const apply = backend.apply.bind(backend);
   const rejected: string[] = [];

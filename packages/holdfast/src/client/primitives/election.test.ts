@@ -89,7 +89,7 @@ describe('an election', () => {
     ],
     [new DOMException('aborted', 'AbortError'), []],
   ])(
-    "logs an error that the callback throws after `lead` is aborted, unless it's the abort itself: %s",
+    "logs an error that the callback throws after `lead` is aborted, unless it's an AbortError: %s",
     async (error, logged) => {
       const lines: string[] = [];
       const log = (level: string, line: string): unknown => level === 'error' && lines.push(line);

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../client.ts';
 
-it('a slow reader only gets the changes since the members that it last saw', async () => {
+it("a slow reader of a group's events catches up on the membership changes that it missed", async () => {
   await using backend = openMemoryBackend();
   await using members = await connect(backend);
   await using reader = await connect(backend);

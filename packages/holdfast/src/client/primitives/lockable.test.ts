@@ -40,7 +40,7 @@ test('a semaphore uses its own ttl unless the call overrides it', async () => {
   expect(await lock.run(({ session }) => session.ttlMs, { ttl: '20s' })).toBe(20_000);
 });
 
-test('a lock takes its ttl from the call, and only a single name can have a lockDelay', async () => {
+test('`withLock` uses the `ttl` option of the call', async () => {
   await using locks = await connect('memory:');
   for (const names of ['a', ['a', 'b']])
     expect(await locks.withLock(names, ({ session }) => session.ttlMs, { ttl: '20s' })).toBe(
@@ -95,7 +95,7 @@ test.each([
   expect(await locks.tryAcquire('a')).toBeDefined();
 });
 
-test("a token that's too old is replaced, but only a limited number of times", async () => {
+test('`withLock` retries a limited number of times if a guard says that its token is too old', async () => {
   await using locks = await connect('memory:');
   const tooOld = new HoldfastError('token-too-old', 'forgotten');
   const fence = fenceMock().mockRejectedValueOnce(tooOld);
@@ -105,7 +105,7 @@ test("a token that's too old is replaced, but only a limited number of times", a
   await expect(run()).rejects.toBe(tooOld);
 });
 
-test('a candidate retries while a guard is down, but gives up if the guard is for another lock', async () => {
+test('a candidate retries while a guard is down', async () => {
   await using locks = await connect('memory:', QUIET);
   const fence = fenceMock().mockRejectedValueOnce(new HoldfastError('unavailable', 'down'));
   const work = vi.fn();
@@ -117,7 +117,7 @@ test('a candidate retries while a guard is down, but gives up if the guard is fo
   expect(work).toHaveBeenCalledOnce();
 });
 
-test("rejects a guard whose promise wasn't awaited", async () => {
+test('`withLock` rejects a promise in `guards`, which means that an `await` is missing', async () => {
   await using locks = await connect('memory:');
   const guards = [Promise.resolve({ fence: fenceMock() }) as never];
   await expect(locks.withLock('a', () => {}, { guards })).rejects.toThrow(

@@ -32,7 +32,7 @@ beforeEach(async () => {
   };
 });
 
-describe('a share', () => {
+describe('a share of a stock', () => {
   it("can't use more units than it was given", async () => {
     const seats = locks.stock('seats');
     expect(await seats.add(10)).toBe(10);
@@ -93,7 +93,7 @@ it("a stock can't be reduced by more than its free units", async () => {
   await expect(seats.add(0.5)).rejects.toMatchObject({ code: 'invalid-argument' });
 });
 
-it("if a restore lost a share's refill, releasing the share deducts the refill from the free units", async () => {
+it("units aren't counted twice if a restore loses a share's refill", async () => {
   const seats = locks.stock('seats');
   await seats.add(10);
   const share = await seats.share(4);
@@ -130,7 +130,7 @@ it('units are never lost or duplicated, no matter which backend response is lost
   }
 });
 
-describe('units return to the stock after a call without a response', () => {
+describe('reserved units return to the stock if the `share` call never gets a response,', () => {
   let network: FaultyBackend;
   let world: SimulatedWorld;
   beforeEach(async () => {
@@ -178,7 +178,7 @@ describe('units return to the stock after a call without a response', () => {
     expect(await finish(seats.inspect())).toEqual({ free: 10, shares: [] });
   });
 
-  it('even if the request to return them is lost with the session, and another client changes the stock', async () => {
+  it('even if the first attempt to return them is lost too', async () => {
     const [seats, others] = world.processes.map(({ client }) => client.stock('seats'));
     const outage = await loseShare(seats!);
     let isCut = false;
@@ -198,7 +198,7 @@ describe('units return to the stock after a call without a response', () => {
   });
 });
 
-describe('a reclaimed share', () => {
+describe('a share that the stock has reclaimed', () => {
   /** Each share has a file that records the seats sold from it. */
   async function openSales(): Promise<FileGuard> {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-stock-'));
@@ -212,7 +212,7 @@ describe('a reclaimed share', () => {
   const count = async (sales: FileGuard, fence: Share): Promise<number> =>
     String(await sales.withFence(fence, (dir) => dir.read(fence.id))).length;
 
-  it('is fenced off from recording more units, and only its unrecorded units return to the stock', async () => {
+  it("returns only the units that it hasn't recorded as used", async () => {
     const sales = await openSales();
     const seats = locks.stock('seats');
     await seats.add(10);

@@ -26,7 +26,7 @@ it('a transaction never sees an inconsistent state, even if its callback catches
   expect(seen).toEqual(['conflict', ['0', '100']]);
 });
 
-it('a transaction is retried in a new epoch, where the same version may have a different value', async () => {
+it('a transaction is retried if the backend is restored while it runs, even if the versions still match', async () => {
   const { locks, backend, tables, finish } = await setUp();
   await locks.cell('x').compareAndSet(0, 'lost');
   const work = async (transaction: Transaction): Promise<void> => {

@@ -16,7 +16,7 @@ async function setUpReports() {
   return { ...world, refuse, recordsAfter };
 }
 
-it("rejection records are limited to 100 an hour and kept for a day, so forged tokens can't fill the store", async () => {
+it("at most 100 guard rejections are recorded per hour, so forged tokens can't fill the store", async () => {
   const { refuse, recordsAfter } = await setUpReports();
   for (let token = 1; token <= 1_000; token++) refuse(token);
   expect(await recordsAfter(5_000)).toBe(100);
@@ -27,7 +27,7 @@ it("rejection records are limited to 100 an hour and kept for a day, so forged t
   expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
 });
 
-it('the reporter opens a new session after its old one ends', async () => {
+it('recording guard rejections resumes after the session that recorded them ends', async () => {
   const { backend, link, refuse, recordsAfter } = await setUpReports();
   const apply = vi.spyOn(link, 'apply');
   refuse(7);
@@ -39,7 +39,7 @@ it('the reporter opens a new session after its old one ends', async () => {
   expect(await recordsAfter(5_000)).toBe(1);
 });
 
-it("a rejection without a token isn't recorded", async () => {
+it("a guard rejection without a token isn't recorded", async () => {
   const { locks, recordsAfter } = await setUpReports();
   locks.reportRejection({ guard: 'http', resource: 'orders' });
   expect(await recordsAfter(5_000)).toBe(0);

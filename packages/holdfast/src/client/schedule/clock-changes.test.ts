@@ -19,7 +19,7 @@ test.each([
   ['*/15 2 * * MON', 'Europe/Berlin', undefined],
   ['*/15 2 * * *', 'UTC', undefined],
   ['*/15 2 * * *', 'Asia/Tokyo', undefined],
-])('%s in %s does not run on %s', (cron, timeZone, day) => {
+])('the next day that %s skips in %s is %s', (cron, timeZone, day) => {
   expect(findDayWithoutRun({ cron, timeZone }, NOW_MS)).toBe(day);
 });
 

@@ -127,7 +127,7 @@ test.each([
   expect(started()).toEqual(expected);
 });
 
-describe('an interrupted run', () => {
+describe('an interrupted scheduled run', () => {
   /** Starts a run on `a` that never ends, and freezes `a`. */
   async function interrupt(options: Setup = {}): Promise<void> {
     start(a, { callback: hang, ...options });
@@ -145,7 +145,7 @@ describe('an interrupted run', () => {
     expect(await finish(schedule.lastRun())).toMatchObject({ state: 'completed', attempt: 2 });
   });
 
-  test('is taken over after downtime, and the newest missed run follows it', async () => {
+  test('is retried after downtime, before the schedule catches up on the latest missed run', async () => {
     await interrupt();
     await until(200);
     start(b);
@@ -279,7 +279,7 @@ describe('a shutdown', () => {
   });
 });
 
-describe('a new expression', () => {
+describe('a changed cron expression', () => {
   test("applies to future runs, and doesn't catch up on past ones", async () => {
     const schedule = start(a, { cron: '0 * * * *' });
     await until(150);
@@ -297,7 +297,7 @@ describe('a new expression', () => {
   });
 });
 
-describe('a rolling deploy from one expression to another', () => {
+describe('a rolling deploy that changes a cron expression', () => {
   const [OLD, NEW] = ['0,2,20 * * * *', '10 * * * *'];
 
   async function deploy(callback: Setup['callback'] = () => {}): Promise<[Schedule, Schedule]> {
@@ -308,7 +308,7 @@ describe('a rolling deploy from one expression to another', () => {
 
   const readRecord = async () => parseRecord((await finish(b.transact((tx) => tx.get(KEY))))!);
 
-  test('keeps the new expression in the record when an old replica runs', async () => {
+  test('keeps the new expression stored when an old replica starts a run', async () => {
     await deploy();
     await until(130);
     expect(started()).toEqual([0, 120]);
@@ -348,7 +348,7 @@ describe('a rolling deploy from one expression to another', () => {
     expect(await readRecord()).toMatchObject({ cron: OLD, nextMs: firstMs + 3_600_000 });
   });
 
-  test('keeps the new expression after an old replica has handled a run that both match', async () => {
+  test("keeps the new expression stored when an old replica starts a run that's due under both expressions", async () => {
     start(a);
     await until(-20);
     start(b, { cron: '0 * * * *' });
@@ -361,7 +361,7 @@ describe('a rolling deploy from one expression to another', () => {
     expect(await readRecord()).toMatchObject({ cron: '0 * * * *', nextMs: firstMs + 3_600_000 });
   });
 
-  test('stops reading the record between runs once the old replicas are gone', async () => {
+  test('stops polling the stored schedule once the old replicas are gone', async () => {
     const [old] = await deploy();
     await until(10);
     await finish(old.stop());
@@ -374,7 +374,7 @@ describe('a rolling deploy from one expression to another', () => {
 });
 
 test.each(['lost', 'restored from a snapshot'])(
-  'if the record is %s, a live replica neither repeats nor misses a run',
+  'if the stored schedule is %s, a live replica neither repeats nor misses a run',
   async (fate) => {
     start(a);
     await until(-10);
@@ -411,7 +411,7 @@ test("a schedule can't be removed during a run", async () => {
   });
 });
 
-test('another lock with the same name is reported once, and only delays the run', async () => {
+test("a run waits if an unrelated lock with the schedule's name is held", async () => {
   const errors = errorsOf(a);
   const grant = await finish(b.acquire('s'));
   start(a);

@@ -39,7 +39,7 @@ it('a session is given up if a batch never gets a response, even though its rene
 });
 
 it.each(['goes on', 'has ended'])(
-  'a duplicate batch has no effect for any primitive if its session %s',
+  'replaying a batch changes nothing if its session %s',
   async (what) => {
     const { locks, other, backend, link, queues } = await setUp();
     const apply = vi.spyOn(link, 'apply');

@@ -16,7 +16,7 @@ it.each([
   ['rejects', async () => fail(), 'unhealthy'],
   ['hangs', () => new Promise<boolean>(() => {}), 'unhealthy'],
 ])(
-  'a holder only keeps its lock if its health check passes or is missing: the check %s',
+  'the health check decides whether a holder keeps its lock: the check %s',
   async (_, healthy, reason) => {
     const { locks, pass } = await setUp({ health: { healthy } });
     const grant = await locks.acquire('x');

@@ -6,7 +6,7 @@ import { seededRandom } from '../../base/random.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { Requests } from './requests.ts';
 
-test("a call that times out reports the backend's reason, even if its last request was too slow", async () => {
+test("a timeout error includes the backend's last error, even if a later request got no response", async () => {
   const clock = new ManualClock();
   const requests = new Requests(clock, seededRandom(1), () => {});
   const { signal } = new AbortController();

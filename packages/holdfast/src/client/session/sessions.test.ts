@@ -28,7 +28,7 @@ it('a client has one session per TTL, and closes idle sessions if there are too 
   expect((await waiting).session.ttlMs).toBe(5_001);
 });
 
-it("a session that can't be opened doesn't affect other sessions, and isn't retried once its callers give up", async () => {
+it("a session that can't be opened doesn't affect the client's other sessions", async () => {
   const { locks, link, pass, finish } = await setUp();
   const grant = await locks.acquire('x');
   const outage = link.inject(onMethod('open', dropRequest()));

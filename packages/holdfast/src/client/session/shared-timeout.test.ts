@@ -7,7 +7,7 @@ import { SharedTimeout } from './shared-timeout.ts';
 const never = new Promise<string>(() => {});
 
 describe('a shared timeout', () => {
-  it('uses one timer for calls in the same event loop turn, and cancels it after the last response', async () => {
+  it('uses one timer for all the calls in the same event loop turn', async () => {
     const clock = new ManualClock();
     const timeout = new SharedTimeout(clock, 1_000);
     const answers: ((value: string) => void)[] = [];

@@ -7,7 +7,7 @@ import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { DiskReserve } from './disk-reserve.ts';
 import type { Journal } from './journal/journal.ts';
 
-it("reserves the next owner's journal before the table can take the last of the disk space", async () => {
+it("a store reserves disk space for the next owner's journal before it reserves any for checkpoints", async () => {
   const reserved: string[] = [];
   let isFull = true;
   const journal = {

@@ -53,7 +53,7 @@ test("a delayed takeover doesn't replace an owner that took over in the meantime
   expect(ownerOf(directory)?.socket).toBe('2.sock');
 });
 
-test("a delayed takeover doesn't reuse a successor's term, even if its listing missed their links", () => {
+test("a delayed takeover fails even if its directory listing missed the newer owner's symlink", () => {
   const late = nextTerm(directory);
   writeFileSync(join(directory, segmentFile({ term: late, number: 1 })), '');
   const owner = take(nextTerm(directory));
@@ -65,7 +65,7 @@ test("a delayed takeover doesn't reuse a successor's term, even if its listing m
   owner.ensureOwned();
 });
 
-test("an owner removes old links oldest first, in case it's paused partway through", () => {
+test("a new owner removes the oldest ownership symlinks first, in case it's paused partway through", () => {
   for (const name of ['owner-1', 'owner-2', 'owner-10']) symlinkSync('x', join(directory, name));
   replaceInFs({
     renameSync: (from: string, to: string) => {
@@ -78,7 +78,7 @@ test("an owner removes old links oldest first, in case it's paused partway throu
   expect(names).toEqual([expect.stringMatching(/^former-1-/), 'owner-10', 'owner-11', 'owner-2']);
 });
 
-test("a link left by a delayed process that was killed doesn't displace a paused owner's link", async () => {
+test("a paused owner isn't mistaken for dead when a killed process has left a symlink with the same name", async () => {
   const stopped = await listenIn(directory, 'stopped.sock');
   onTestFinished(() => stopped.stop());
   take(1, 'stopped.sock');
@@ -91,7 +91,7 @@ test("a link left by a delayed process that was killed doesn't displace a paused
   expect(await forgetEndedOwners(directory, 2)).toBe(true);
 });
 
-test('a copy without ownership links starts at a term higher than any in its files', () => {
+test('a copied store without ownership symlinks starts at a higher term number than any of its files have', () => {
   writeFileSync(join(directory, segmentFile({ term: 7, number: 3 })), '');
   expect(nextTerm(directory)).toBe(8);
 });

@@ -303,7 +303,7 @@ describe('the ordered table', () => {
     expect(table.usedBytes).toBeLessThan(2_000_000);
   });
 
-  test("never puts a large record in a smaller record's slot from another section", () => {
+  test('never stores a large record in a smaller slot that another record freed', () => {
     const table = new OrderedTable();
     const small = new Uint8Array(130_000);
     for (let section = 0; section < 32; section++) {

@@ -18,7 +18,7 @@ test("a record isn't overwritten after a chunk's memory has been reused 2^21 tim
   expect(text(heap.key(first))).toBe('a');
 });
 
-test('while a snapshot is open, commits only retain their removed records, in a few lists', () => {
+test('removed records are kept until the oldest open snapshot is released', () => {
   const heap = new RecordHeap();
   const oldest = heap.pin();
   const bytes = heap.bytesAt(heap.add(utf8('k'), utf8('v')));
@@ -36,7 +36,7 @@ test('while a snapshot is open, commits only retain their removed records, in a 
   expect(heap.usedBytes).toBe(bytes);
 });
 
-test('records that a snapshot added are freed as whole lists, not one by one', () => {
+test('`removeAll` frees whole lists of records without copying them', () => {
   const heap = new RecordHeap();
   const pin = heap.pin();
   const added: RecordList = { lists: [], bytes: 0 };
@@ -50,7 +50,7 @@ test('records that a snapshot added are freed as whole lists, not one by one', (
   expect(heap.usedBytes).toBe(0);
 });
 
-test('an index block that only a released snapshot could see is reused while an older snapshot is open', () => {
+test('a removed index block is reused as soon as no open snapshot can see it', () => {
   const heap = new RecordHeap();
   const seenByOldest = heap.newIndexBlock();
   const oldest = heap.pin();
@@ -65,7 +65,7 @@ test('an index block that only a released snapshot could see is reused while an 
   expect(heap.newIndexBlock().entries).toBe(seenByOldest.entries);
 });
 
-test('removing records leaves no holes among records whose keys start with a different byte', () => {
+test("removing all the records with one key prefix doesn't fragment the remaining records", () => {
   const heap = new RecordHeap();
   const value = new Uint8Array(1_000);
   const logged = Array.from({ length: 5_000 }, () => {
@@ -83,7 +83,7 @@ test("records larger than half a chunk don't waste memory", () => {
   expect(heap.evacuateSparsest()).toEqual([]);
 });
 
-test('evacuation skips chunks that are already free', () => {
+test('defragmentation skips chunks that are already empty', () => {
   const heap = new RecordHeap();
   const value = new Uint8Array(CHUNK_BYTES / 16);
   const addresses = Array.from({ length: 1_000 }, () => heap.add(utf8('k'), value));

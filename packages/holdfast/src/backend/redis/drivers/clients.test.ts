@@ -140,7 +140,7 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     }
   });
 
-  it.concurrent('rejects a client whose database number is unknown, and accepts the suggested fix', async () => {
+  it.concurrent("rejects a client whose database number can't be determined", async () => {
     await server.command(
       'ACL',
       'SETUSER',

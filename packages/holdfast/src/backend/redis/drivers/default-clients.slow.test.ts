@@ -125,7 +125,7 @@ describe.skipIf(!installed('redis-server')).concurrent('Sentinel', () => {
     expect(outcome).toBe('ExecutionError');
   });
 
-  test('after a planned failover, grants stay paused until the last lock from the old primary expires', async () => {
+  test('after a planned failover, no locks are granted until the last lock from the old primary expires', async () => {
     await using primary = await startRedis();
     await using _replica = await startReplica(primary);
     await using sentinel = await startSentinel(primary);

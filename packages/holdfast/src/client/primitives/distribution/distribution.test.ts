@@ -81,7 +81,7 @@ test.each([
   [undefined, [2, 0], /keeps its lock\. Set `stopTimeout`/],
   ['3s', [1, 1], /no longer holds its lock/],
 ])(
-  'waits for a callback that ignores its signal when its name is reassigned, up to stopTimeout (%s)',
+  "a lock isn't reassigned while its callback ignores the abort signal, until `stopTimeout` (%s)",
   async (stopTimeout, held, line) => {
     const { locks, other, pass, logged } = await setUp();
     const first = start(locks, { work: hang, stopTimeout });
@@ -101,7 +101,7 @@ test.each<[string, (scene: Scene) => unknown]>([
   ['a pause of the process', ({ clock }) => clock.skip(2 * TTL_MS)],
   ['a restore', ({ backend }) => beginEpoch(backend)],
   ['a forced release', ({ other }) => other.forceRelease('s/a', { reason: 'a test' })],
-])("after %s, a hung callback doesn't stop its name from running again", async (_, lose) => {
+])("after %s, a hung callback doesn't keep a new one from starting", async (_, lose) => {
   const scene = await setUp();
   const { grants } = start(scene.locks, { names: ['a'], work: hang });
   await scene.pass(1);
@@ -110,7 +110,7 @@ test.each<[string, (scene: Scene) => unknown]>([
   expect(grants.map(({ held }) => held)).toEqual([false, true]);
 });
 
-test('a replica that keeps crashing takes only one share from the others', async () => {
+test('a replica that keeps crashing never takes more than its fair share of the work', async () => {
   const { locks, other, backend, clock, pass, finish } = await setUp();
   const names = Array.from({ length: 60 }, (_, at) => String(at));
   const healthy = [start(locks, { names }), start(other, { names })];
@@ -128,7 +128,7 @@ test('a replica that keeps crashing takes only one share from the others', async
   expect(countHeld()).toBe(60);
 });
 
-test("a replica that can't read the lists isn't assigned any names", async () => {
+test("a replica isn't assigned any work if it can't read which names the other replicas list", async () => {
   const { locks, other, link, pass } = await setUp();
   const healthy = start(other);
   link.inject(onMethod('followRecords', failWith('resource-exhausted')));
@@ -156,7 +156,7 @@ test('a replica joins again after an operator has broken its membership', async 
 });
 
 test.each([{}, { drain: '1m' }])(
-  'close(%o) hands names over immediately, and logs nothing',
+  'close(%o) hands work over to the other replicas immediately',
   async (options) => {
     const { locks, other, pass, finish, logged } = await setUp();
     const work = async (grant: Grant): Promise<void> => {
@@ -191,7 +191,7 @@ test.each(['before', 'after'])(
   },
 );
 
-test('lost responses and delayed duplicates never leave an old list in effect', async () => {
+test('the latest `update` takes effect despite lost responses and delayed duplicates', async () => {
   const { locks, other, link, pass } = await setUp();
   link.inject(sometimes(0.3, dropResponse()));
   link.inject(sometimes(0.5, repeatLate(TTL_MS)));
@@ -205,7 +205,7 @@ test('lost responses and delayed duplicates never leave an old list in effect', 
   expect([first.countHeld(), second.countHeld()]).toEqual([1, 7]);
 });
 
-test("callbacks keep running on a full store, and new names start once there's room", async () => {
+test('distributed work keeps running while the store is full', async () => {
   const { locks, tables, pass } = await setUp();
   const { distribution, grants, countHeld } = start(locks);
   await pass(1);
@@ -218,7 +218,7 @@ test("callbacks keep running on a full store, and new names start once there's r
   expect([countHeld(), grants.length]).toEqual([3, 3]);
 });
 
-test('setting the same list again sends nothing, and setting an invalid list changes nothing', async () => {
+test("calling `update` with an unchanged list of names doesn't send anything", async () => {
   const { locks, link, pass } = await setUp();
   const { distribution, countHeld } = start(locks);
   await pass(1);

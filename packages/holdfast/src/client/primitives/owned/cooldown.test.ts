@@ -48,7 +48,7 @@ it('a cooldown can be shorter than a second, and even shorter than a round trip'
   expect(await finish(locks.cooldown('b', '20ms'))).toBe(true);
 });
 
-it('a cooldown holds its lock when the response that opens its session is lost', async () => {
+it("a cooldown still takes effect if the backend's response to opening its session is lost", async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const loss = link.inject(onMethod('open', dropResponse(), 2));
   expect(await finish(locks.cooldown('a', '1h'))).toBe(true);
@@ -72,7 +72,7 @@ it('a pending cooldown call fails when the client closes', async () => {
   });
 });
 
-it('a lock is free after a failed cooldown, even if the outage lasts longer than the session', async () => {
+it("a cooldown call that fails during a long outage doesn't leave its lock held", async () => {
   const { locks, other, link, pass, finish } = await setUp();
   const outage = link.inject(cutAtMove(dropResponse()));
   await expect(finish(locks.cooldown('a', '1h'))).rejects.toMatchObject({ outcome: 'unknown' });

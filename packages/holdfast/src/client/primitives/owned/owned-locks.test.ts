@@ -33,7 +33,7 @@ test.each([
   ['a lost response', dropResponse()],
   ['a late request', arriveLate(60_000)],
   ['a delayed duplicate', repeatLate(60_000)],
-])("%s at any step doesn't change the result or affect the same owner's later lock", (_, verdict) =>
+])('owned locks can be acquired, renewed, and released despite %s at any point', (_, verdict) =>
   atEachStep(verdict, async ({ locks, other, finish, pass }) => {
     const grants = await finish(locks.ownedLocks.acquire(NAMES, FIRST));
     expect(await finish(locks.ownedLocks.renew(NAMES, { ...FIRST, ttl: '30s' }))).toEqual(grants);
@@ -48,23 +48,21 @@ test.each([
   ['a response that never arrives', NEVER_ANSWERED],
   ['a request that never arrives', NEVER_ARRIVES],
   ['a request that arrives after the timeout', delay(2_000)],
-])(
-  'with %s at any step, acquire finishes on time with either all the new locks or none',
-  (_, verdict) =>
-    atEachStep(verdict, async ({ locks, other, finish, pass, queues }) => {
-      await other.ownedLocks.acquire('b', FIRST);
-      const acquiring = locks.ownedLocks.acquire(['a', 'b', 'c'], {
-        ...FIRST,
-        reentrant: true,
-        waitTimeout: '1s',
-      });
-      const grants = await finish(
-        acquiring.catch(() => undefined),
-        1_300,
-      );
-      await pass(TTL_MS);
-      expect((await queues()).map(({ name }) => name)).toEqual(grants ? ['a', 'b', 'c'] : ['b']);
-    }),
+])('acquiring several owned locks is all or nothing, despite %s at any point', (_, verdict) =>
+  atEachStep(verdict, async ({ locks, other, finish, pass, queues }) => {
+    await other.ownedLocks.acquire('b', FIRST);
+    const acquiring = locks.ownedLocks.acquire(['a', 'b', 'c'], {
+      ...FIRST,
+      reentrant: true,
+      waitTimeout: '1s',
+    });
+    const grants = await finish(
+      acquiring.catch(() => undefined),
+      1_300,
+    );
+    await pass(TTL_MS);
+    expect((await queues()).map(({ name }) => name)).toEqual(grants ? ['a', 'b', 'c'] : ['b']);
+  }),
 );
 
 test.each(['acquire', 'renew'] as const)(

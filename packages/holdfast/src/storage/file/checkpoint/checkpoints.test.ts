@@ -29,7 +29,7 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 const MORE_THAN_ANY_DISK = 2 ** 50;
 
-test("a new spare file's disk space only counts as reserved once the file is complete", async () => {
+test('disk space for the next checkpoint counts as reserved only once its file is fully allocated', async () => {
   const newest = checkpointFile({ term: 1, sequence: 1 });
   writeFileSync(join(directory, newest), new Uint8Array(2 ** 23));
   const checkpoints = new Checkpoints(directory, owning(2), async () => true);
@@ -46,7 +46,7 @@ test.each([
   { former: heldFile(2), links: 0 },
   { former: spareFile(2), links: 1 },
 ])(
-  'a checkpoint is reused unless a former owner may be extending it: $former',
+  'an old checkpoint file is recycled unless a former owner may still be writing to it: $former',
   async ({ former, links }) => {
     writeFileSync(join(directory, former), '');
     const inherited = join(directory, checkpointFile({ term: 1, sequence: 1 }));
@@ -75,7 +75,7 @@ test("a former owner that resumes can't extend its checkpoint", async () => {
   expect(readFileSync(inherited)).toHaveLength(0);
 });
 
-test("a former owner's larger file never replaces a finished checkpoint", async () => {
+test('a finished checkpoint is never replaced by a larger file that a former owner left behind', async () => {
   let areFormerOwnersGone = false;
   const checkpoints = new Checkpoints(directory, owning(2), async () => areFormerOwnersGone);
   await checkpoints.write(new OrderedTable(), START);
