@@ -60,7 +60,7 @@ async function tokensOf(backend: Backend): Promise<Token[]> {
 
 describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', () => {
   test.each(['directory', 'postgres'] as const)(
-    "a new store's tokens start above the clock: %s",
+    "a new store's tokens start above a value derived from the clock: %s",
     async (kind) => {
       const byClock = tokenByClock(Date.now());
       expect(Math.min(...(await tokensOf(await open(await URLS[kind]()))))).toBeGreaterThan(
@@ -88,7 +88,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
     }
   }, 120_000);
 
-  test("every tool reports the same token for another etcd client's lock", async () => {
+  test('the CLI and the library report the same token for a lock taken by another etcd client', async () => {
     const url = await URLS.etcd();
     const { above } = JSON.parse((await runCommand(advance, ['--url', url, '--json'])).out);
     const post = async (path: string, body: object) => {

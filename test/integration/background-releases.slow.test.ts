@@ -58,7 +58,7 @@ for (const [command, start] of Object.entries(SERVERS)) {
 }
 
 test.skipIf(!installed('postgres'))(
-  "a released lease doesn't make withLock fall back to a lease",
+  "a pending background release doesn't force the next withLock to take a lease",
   async () => {
     await using server = await startPostgres();
     const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});

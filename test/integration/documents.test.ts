@@ -33,12 +33,12 @@ test('README links each tutorial', () => {
   expect(linked).toEqual(expect.arrayContaining(listFiles('docs/start')));
 });
 
-test('no page passes the URL of a variable as an argument, where a password is refused', () => {
+test('no page passes a variable to --url, because the CLI rejects passwords in arguments', () => {
   const passesUrl = (page: string) => /holdfast .*--url "?\$/.test(readFileSync(page, 'utf8'));
   expect(pages.filter(passesUrl)).toEqual([]);
 });
 
-test('the tutorial keeps Drizzle Kit away from the schemas of Holdfast', () => {
+test("the tutorial configures Drizzle Kit to leave Holdfast's schemas alone", () => {
   const page = readFileSync('docs/start/postgres.md', 'utf8');
   expect(page).toMatch(/\/\/ drizzle\.config\.ts[^`]*schemaFilter: \['public'\]/);
   // With options, Drizzle Kit ignores its configuration file.

@@ -55,7 +55,7 @@ it('a program on a memory backend exits without close', async () => {
   expect(await run('memory:', HANDOVER)).toBe(0);
 });
 
-it('a program on a file backend exits without close, and its locks are free at once', () =>
+it('a program on a file backend exits and frees its locks without calling close', () =>
   inDirectory(async (url) => {
     expect(await run(url, HANDOVER)).toBe(0);
     await using next = await connect(url);
@@ -117,7 +117,7 @@ describe.each([
   },
 ])('on $name', ({ commands, start }) => {
   it.skipIf(!installed(...commands))(
-    "a program only stays running while it's waiting for something",
+    "a program stays running only while it's waiting for something",
     async () => {
       const server = await start();
       try {

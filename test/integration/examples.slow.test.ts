@@ -25,7 +25,7 @@ test.each(EXAMPLES)('%s imports only its own files and the packages that it decl
 });
 
 test.each(EXAMPLES)(
-  'each control of %s applies to its code, and expects a different result',
+  'the edits that remove the protection from %s still match its code',
   async (name) => {
     const { controls, expected } = (await load('example', name)) as ExampleStory;
     expect(controls).not.toEqual([]);
@@ -36,12 +36,12 @@ test.each(EXAMPLES)(
   },
 );
 
-test("a control's edit fails unless it matches exactly once", () => {
+test('applyEdit throws unless the text to replace occurs exactly once', () => {
   expect(() => applyEdit('a a', ['file', 'a', 'b'])).toThrow('2 times');
   expect(() => applyEdit('c', ['file', 'a', 'b'])).toThrow('0 times');
 });
 
-test('every example has a story, and a link in the index or on the systems page', () => {
+test('every example has a test script, and is linked from the index or the systems page', () => {
   const pages = read('examples/README.md') + read('docs/systems.md');
   expect(names('example')).toEqual(EXAMPLES);
   expect(EXAMPLES.filter((name) => !new RegExp(`[(/]${name}/README.md`).test(pages))).toEqual([]);

@@ -297,7 +297,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     testContext(openTypeormTransactional);
 
-    it('keeps repositories from tx in its transaction, even without `context`', async () => {
+    it('repositories obtained from tx use its transaction, even without the `context` option', async () => {
       const orm = await openOrm(openTypeormTransactional);
       const holdfast = await openHoldfast(orm, {} as never);
       class Custom extends Repository<Sale> {}
@@ -357,7 +357,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       },
     );
 
-    it('runs commit and rollback hooks after the real outcome is known, and lets them write', async () => {
+    it("runs commit and rollback hooks once the transaction's outcome is known", async () => {
       const { orm, holdfast, sell } = await setUp(openTypeormTransactional, 1);
       const seen: unknown[] = [];
       const work = (customer: string) => {
@@ -524,7 +524,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   it.each(Object.keys(database.clients))(
-    "the application's own AsyncLocalStorage holds the tx of %s",
+    "the `context` option's AsyncLocalStorage holds the tx of %s",
     async (name) => {
       const orm = await openOrm<Opened>(database.clients[name]!);
       const context = new AsyncLocalStorage();

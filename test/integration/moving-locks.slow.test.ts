@@ -73,7 +73,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
     }
 
     test.each(['Redis', 'a directory'])(
-      'the first command in the startup error finishes the move to %s and fences off the old backend',
+      'the command suggested by the backend-mismatch error moves the locks to %s',
       async (target) => {
         const { url, redisUrl, old, open } = await setUp();
         const locks = target === 'Redis' ? redisUrl : temporaryDirectory();
@@ -127,7 +127,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       ]);
     });
 
-    test('the move can give Redis its own backend ID, and a plain copy moves the locks back', async () => {
+    test('locks that were moved to Redis with their own backend ID can be copied back', async () => {
       const { url, redisUrl, old, open } = await setUp();
       const locks = `${redisUrl}?backendId=shop`;
       await old.close();
@@ -163,7 +163,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
         expect((await run(moveArguments(url, other))).output).toContain('Nothing was copied');
     });
 
-    test('the move waits for a running transaction, and can be killed there and run again', async () => {
+    test("the move can be run again if it's killed while waiting for a transaction", async () => {
       const { url, redisUrl, pool, old, open } = await setUp();
       await old.locks.cell('mode').update(() => 'old');
       await old.locks.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
@@ -202,7 +202,7 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       await old.withFence(grant, nothing);
     });
 
-    test('the command finishes a move that began with a plain copy', async () => {
+    test('the command suggested by the backend-mismatch error also works after a plain `store copy`', async () => {
       const { url, old, open } = await setUp();
       const locks = temporaryDirectory();
       await old.locks.cell('mode').update(() => 'old');

@@ -66,7 +66,7 @@ describe
     const JOBS =
       "select id, state, failures + crashes from holdfast_guard.jobs where name = 'payment' order by id";
 
-    test('runs a schedule without a backend, and finishes an effect at SIGTERM before the pool closes', async (context) => {
+    test('on SIGTERM, finishes a running effect before the pool closes', async (context) => {
       const { ask, terminate } = await start(EXAMPLE.replace('0 3 * * *', '* * * * * *'), context);
       await eventually(async () => (await ask('select count(*) from carts')) === '0', 'a run');
       await terminate();
@@ -75,7 +75,7 @@ describe
       expect(await ask("select to_regnamespace('holdfast')")).toBe('');
     });
 
-    test('saves a response that comes after the drain, and hands the job over', async (context) => {
+    test("saves an effect's response even if it arrives after the drain timeout", async (context) => {
       const { ask, terminate } = await start(
         EXAMPLE.replace('database:', 'drain: 0, database:'),
         context,

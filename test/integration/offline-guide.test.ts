@@ -52,7 +52,7 @@ it('the programs print what the page says', async () => {
 
 const lacking = !installed(...postgresCommands);
 
-it.skipIf(lacking)('the database rejects a share that was reclaimed', async () => {
+it.skipIf(lacking)('the database rejects a sale from reclaimed stock', async () => {
   const database = await startPostgres();
   const pool = new pg.Pool({ connectionString: database.url, max: 2 });
   const locks = await holdfast.connect('memory:');

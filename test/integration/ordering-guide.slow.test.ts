@@ -67,7 +67,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
   });
   afterAll(() => postgres?.stop());
 
-  test('every block on the page is run here', () => {
+  test('every code block in the guide has a test', () => {
     expect(BLOCKS.at(-1)!.code).toBe(PAYMENT);
   });
 
@@ -222,7 +222,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       return app;
     }
 
-    test('follows its deadline whether it moves earlier or later, and collapses old resets into one job', async () => {
+    test('fires at its latest deadline, whether that moved earlier or later', async () => {
       const app = await openCart();
       await transact(app, async (tx) => {
         for (const ms of [0, HOUR_MS, 2 * HOUR_MS]) await app.resetTimer(tx, 'c', inMs(ms));
@@ -252,7 +252,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       return await count(app, 'carts');
     }
 
-    test('honors a reset that commits just after it has started', async () => {
+    test("honors a reset that commits just after the timer's job has started", async () => {
       expect(await countCartsAfterLateReset()).toBe(1);
     });
 

@@ -109,7 +109,7 @@ describe.skipIf(!installed(...postgresCommands))(
       return { status, stdout, output: stdout + stderr };
     }
 
-    test('control: unprotected SQL calls them, and the checks in this file notice', async () => {
+    test('control: are called by unprotected SQL', async () => {
       const { admin, pool, listCalls } = await createPlantedDatabase();
       await expect(pool.query(`select lower('A')`)).rejects.toThrow('called planted.lower');
       await expect(pool.query('select 1 + 1')).rejects.toThrow('called planted.int4pl');
@@ -127,7 +127,7 @@ describe.skipIf(!installed(...postgresCommands))(
       ]);
     });
 
-    test('nothing that Holdfast installs can reach them', async () => {
+    test("can't be reached from anything that Holdfast installs", async () => {
       const { url, admin, pool } = await createPlantedDatabase();
       await pool.query(holdfast('sql').stdout);
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
@@ -139,7 +139,7 @@ describe.skipIf(!installed(...postgresCommands))(
       expect(await findExposed(admin, pool)).toEqual(['holdfast.serve', 'holdfast.serve_plain']);
     });
 
-    test('locks, guards, jobs, and the console never call them', async () => {
+    test('are never called by locks, guards, jobs, or the console', async () => {
       const { url, admin, pool, listCalls } = await createPlantedDatabase();
       await using locks = await connect(url, { log: () => {} });
       const holdfast = await createHoldfast(pool, {
@@ -226,7 +226,7 @@ describe.skipIf(!installed(...postgresCommands))(
       expect(await listCalls()).toEqual([]);
     });
 
-    test('the commands never call them', async () => {
+    test('are never called by the CLI', async () => {
       const { url, pool, listCalls } = await createPlantedDatabase();
       const { stdout: migration } = holdfast('sql', '--app', 'postgres');
       await pool.query(migration);
@@ -239,7 +239,7 @@ describe.skipIf(!installed(...postgresCommands))(
       expect(await listCalls()).toEqual([]);
     });
 
-    test('the migration guard never calls them', async () => {
+    test('are never called by the migration guard', async () => {
       const { url, listCalls } = await createPlantedDatabase();
       const database = { url, hasSessionProxy: true };
       const migrator = { token: 1, sessionId: 'a', backendId: 'locks' };
@@ -261,7 +261,7 @@ describe.skipIf(!installed(...postgresCommands))(
       expect(await listCalls()).toEqual([]);
     });
 
-    test('with the default search path, an unprivileged role cannot hijack jobs or doctor with better overloads', async () => {
+    test("an unprivileged role can't hijack Holdfast's queries by overloading built-in functions", async () => {
       const { url } = await createDatabase();
       const pool = openFor(url);
       // Databases that were created before PostgreSQL 15 have this grant by default.

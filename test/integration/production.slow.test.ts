@@ -155,7 +155,7 @@ test.skipIf(!hasEtcd)(
 );
 
 test.skipIf(!hasEtcd)(
-  'a program without a logger is warned about a long wait, and then about a replaced cluster',
+  'a program without a logger prints warnings about a long wait and a replaced cluster',
   async () => {
     const proxy = await startProxy((await startMember()).port);
     onTestFinished(() => proxy.close());
@@ -300,7 +300,7 @@ describe('a guard', () => {
     });
   });
 
-  it('whose data was restored lets an older holder write again until a newer holder writes', async () => {
+  it('that was restored from a backup accepts an older holder until it sees a newer token', async () => {
     const [data, backup] = [join(directory, 'data'), join(directory, 'backup')];
     const open = () => guardFiles(data, { lock: 'a' });
     const [before, older, newer] = [1, 2, 3].map((token) => ({ lock: 'a', token }));

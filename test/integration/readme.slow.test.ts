@@ -82,28 +82,25 @@ describe.skipIf(!installed(...postgresCommands, 'redis-server'))('the quick star
       program: findRecipe('docs/guides/redis-and-postgres.md', '// poller.ts'),
       polls: 'polls',
     },
-  ])(
-    'replaces a frozen leader with locks in $locks, and both processes exit cleanly on SIGTERM',
-    async ({ program, polls }) => {
-      const { start, query } = await setUp(program);
-      const first = start();
-      await first.printed('Leading');
-      first.child.kill('SIGSTOP');
-      const second = start();
-      await second.printed('Leading');
-      first.child.kill('SIGCONT');
-      const countPolls = async () => Number(await query(`select count(*) from ${polls} a`));
-      await expect.poll(countPolls).toBeGreaterThan((await countPolls()) + 1);
+  ])('replaces a frozen leader, with locks in $locks', async ({ program, polls }) => {
+    const { start, query } = await setUp(program);
+    const first = start();
+    await first.printed('Leading');
+    first.child.kill('SIGSTOP');
+    const second = start();
+    await second.printed('Leading');
+    first.child.kill('SIGCONT');
+    const countPolls = async () => Number(await query(`select count(*) from ${polls} a`));
+    await expect.poll(countPolls).toBeGreaterThan((await countPolls()) + 1);
 
-      expect(await first.stop('SIGTERM')).toEqual(CLEAN_EXIT);
-      expect(await second.stop('SIGTERM')).toEqual(CLEAN_EXIT);
-      const stale = `select count(*) from ${polls} a, ${polls} b where a.id < b.id and a.token > b.token`;
-      expect(await query(stale)).toBe('0');
-      expect(await query(`select count(distinct token) from ${polls} a`)).toBe('2');
-    },
-  );
+    expect(await first.stop('SIGTERM')).toEqual(CLEAN_EXIT);
+    expect(await second.stop('SIGTERM')).toEqual(CLEAN_EXIT);
+    const stale = `select count(*) from ${polls} a, ${polls} b where a.id < b.id and a.token > b.token`;
+    expect(await query(stale)).toBe('0');
+    expect(await query(`select count(distinct token) from ${polls} a`)).toBe('2');
+  });
 
-  test('can start twice at once, commits the job and each report once, and runs again after a crash', async () => {
+  test('commits its job and each report exactly once, despite two processes and a crash', async () => {
     const { start, query } = await setUp(SAMPLES.join(''));
     const reports = "activity where kind = 'report'";
     const readWelcomes = "select value from activity where kind = 'welcome'";

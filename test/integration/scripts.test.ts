@@ -97,7 +97,7 @@ describe('the summary line', () => {
     expect(failureLines(failed)).toEqual(['failed: a.test.ts › x holds', '  no']);
   });
 
-  test('comes after notes about skipped tests, which only name packages that are missing', () => {
+  test('is preceded by a note about skipped tests and missing packages', () => {
     const run = { skipped: 0, isQuick: false, lacking: [] };
     expect(skipLines(run)).toEqual([]);
     expect(skipLines({ ...run, isQuick: true })).toEqual([expect.stringContaining('-- --all')]);
@@ -141,7 +141,7 @@ describe('programs', () => {
   });
 });
 
-test("a missed target doesn't fail --all, but a failure, a crash, or a hang does", async () => {
+test('--all fails if a program fails, crashes, or hangs, but not if it misses a speed target', async () => {
   const log = vi.spyOn(console, 'log').mockImplementation(() => {});
   onTestFinished(() => log.mockRestore());
   const run = (programs: object, limitMs?: number): Promise<boolean> =>

@@ -57,7 +57,7 @@ function runWithGuard(folder: string, statements: string): void {
   });
 }
 
-test('two guards can share a folder without symbolic links, and can replace a mark file that both have open', () => {
+test('two guards that share a folder can replace the high-water mark file while both have it open', () => {
   const folder = temporaryDirectory();
   runWithGuard(
     folder,
@@ -107,7 +107,7 @@ test('the supervisor finds npm.cmd, and starts it in cmd.exe', async () => {
   expect(await output).toBe(`/d /e:on /v:off /s /c ""${folder}/npm.cmd" run "a b""\n`);
 }, 90_000);
 
-test('rejects an argument that a batch file might execute before it opens the backend', () => {
+test('`holdfast run` rejects an argument that a batch file might execute as a command', () => {
   const folder = temporaryDirectory();
   writeFileSync(join(folder, 'job.cmd'), '');
   const { status, stderr } = node(

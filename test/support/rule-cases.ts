@@ -76,7 +76,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     ],
   },
   {
-    name: 'a fence records its session, so the same token from another session is rejected',
+    name: 'fence() records its session, so the same token from another session is rejected',
     steps: [fence(5, a), stale(fence(5, b)), stale(write(5, b)), write(5, a)],
   },
   {
@@ -92,11 +92,11 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [useOnce(5), stale(useOnce(5)), write(5), write(6), stale(useOnce(6)), useOnce(7)],
   },
   {
-    name: 'a fence rejects older writers',
+    name: 'after fence(), older writers are rejected',
     steps: [write(5), fence(6), stale(write(5)), stale(fence(5)), fence(7), stale(write(6))],
   },
   {
-    name: "a fence doesn't use up a single-use token, or make a used one valid again",
+    name: "fence() doesn't use up a single-use token, or make a used one valid again",
     steps: [fence(5), fence(5), useOnce(5), fence(5), stale(useOnce(5))],
   },
   {
@@ -120,7 +120,7 @@ export const RULE_CASES: readonly RuleCase[] = [
     steps: [read(5), write(6), stale(read(5)), read(7), stale(read(5))],
   },
   {
-    name: 'without a high-water mark, a token has to be above every pruned mark',
+    name: 'a resource without a high-water mark requires a token above all the pruned ones',
     floor: 10,
     steps: [
       tooOld(write(9)),

@@ -15,7 +15,7 @@ function summaries(tenures: Tenures, nowMs: number): string[] {
   });
 }
 
-test('records when each observed tenure ended, and keeps the gap between holders', () => {
+test("the timeline keeps the gap between one holder's release and the next holder's start", () => {
   const tenures = new Tenures();
   tenures.observe([request('ann', 5, { sinceMs: 90, heldSinceMs: 100 })], 101);
   tenures.observe([], 200);
@@ -23,7 +23,7 @@ test('records when each observed tenure ended, and keeps the gap between holders
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to 200', '7 bob 300 to now']);
 });
 
-test("a tenure whose end wasn't observed was over by the time the next one began", () => {
+test("if a holder's release wasn't observed, its bar ends before the next holder's begins", () => {
   const tenures = new Tenures();
   tenures.observe([request('ann', 5, { heldSinceMs: 100 })], undefined);
   tenures.observe([request('bob', 7, { heldSinceMs: 300 })], undefined);
@@ -31,7 +31,7 @@ test("a tenure whose end wasn't observed was over by the time the next one began
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to before 300', '7 bob 300 to before 400']);
 });
 
-test("a waiter's tenure begins when it's first seen holding the lock", () => {
+test("a waiter's bar begins when it's first seen holding the lock", () => {
   const tenures = new Tenures();
   tenures.observe([request('ann', 5, { heldSinceMs: 100 })], 100);
   tenures.observe([request('bob', 6, { sinceMs: 150 })], 200);
@@ -39,7 +39,7 @@ test("a waiter's tenure begins when it's first seen holding the lock", () => {
   expect(tenures.all[1]).toMatchObject({ sinceMs: 150 });
 });
 
-test('a session that acquires the lock again begins another tenure', () => {
+test('a session that acquires the lock again gets another bar on the timeline', () => {
   const tenures = new Tenures();
   for (const [token, atMs] of [
     [5, 100],
@@ -51,7 +51,7 @@ test('a session that acquires the lock again begins another tenure', () => {
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to 150', '7 ann 300 to 350']);
 });
 
-test("a tenure's unknown start time stays unknown when its holder is seen again", () => {
+test('an unknown start time stays unknown when the same holder is seen again', () => {
   const tenures = new Tenures();
   tenures.observe([request('ann', 5)], undefined);
   tenures.observe([request('ann', 5)], 150);
@@ -70,7 +70,7 @@ test("readers can overlap, so a new reader doesn't imply that an earlier one had
   expect(summaries(tenures, 400)).toEqual(['5 ann 100 to before 400', '6 bob 300 to now']);
 });
 
-test('a tenure whose end is unknown is drawn up to the next known start of a tenure', () => {
+test('a bar with an unknown end extends to the next known start time', () => {
   const tenures = new Tenures();
   for (const token of [5, 7]) tenures.observe([request('ann', token)], undefined);
   tenures.observe([request('bob', 9, { heldSinceMs: 300 })], undefined);

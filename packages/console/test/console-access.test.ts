@@ -126,7 +126,7 @@ test('a read-only console rejects actions and malformed requests without changin
   expect(open).not.toHaveBeenCalled();
 });
 
-test('an action is only allowed if the allowActions callback returns exactly true', async () => {
+test('an action is allowed only if allowActions returns exactly true', async () => {
   for (const [result, status] of [
     [false, 403],
     ['no', 403],

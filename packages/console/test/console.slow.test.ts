@@ -247,7 +247,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     },
   );
 
-  test('only takes a lock from the holder that the user saw, and tells that holder why', async () => {
+  test('breaking a lock has no effect if its holder has changed since the dialog opened', async () => {
     const first = await locks.acquire('printer');
     const page = await open('#/queue/printer');
     const confirm = async (outcome: string): Promise<void> => {
@@ -274,7 +274,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.locator('main img').count()).toBe(0);
   });
 
-  test('only renders the visible rows of 10,000 locks, and can still search all of them', async () => {
+  test('renders just the visible rows of 10,000 locks, but searches all of them', async () => {
     await acquireMany('seats', 10_000);
     const page = await open('#/locks');
     await page.getByText('10,000 shown').waitFor();
@@ -287,7 +287,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('a.row', { hasText: 'seats/4711' }).waitFor();
   });
 
-  test('says when the list of locks is cut short, and still has a page for an unlisted lock', async () => {
+  test('still has a page for a lock that was cut from an overlong list', async () => {
     await acquireMany('a', 21_100);
     await locks.acquire('z');
     const other = await connect(site.backend, { holder: 'api-8' });
@@ -304,7 +304,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.close();
   });
 
-  test('the timeline shows a holder from before the page opened, and a waiter once it has the lock', async () => {
+  test('the timeline shows a holder that got the lock before the page opened', async () => {
     await locks.acquire('printer');
     const other = await connect(site.backend, { holder: 'api-8' });
     const page = await open('#/queue/printer');
@@ -330,7 +330,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.getByRole('button', { name: /Run now|Pause/ }).count()).toBe(0);
   });
 
-  test("keeps distributions out of the main menu, and hides the database's pages", async () => {
+  test("hides the Jobs and Effects pages when there's no database", async () => {
     // The page asks for jobs until it learns that the console has no database.
     expectedErrors = /status of 404/;
     const page = await open('#/jobs');
@@ -440,7 +440,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await readFinished(other)).toBe(shown);
     });
 
-    test('clicking a member injects the selected fault, and clicking again heals a cut or a crash', async () => {
+    test('clicking a member injects the selected fault', async () => {
       const page = await open('simulator/#/run?scenario=algorithms&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
       await page.getByText('The guard rejects a stale write').waitFor();

@@ -66,7 +66,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     };
   }
 
-  test('only shows the pages for locks once the database has a lock backend', async () => {
+  test('hides the lock pages until the database has a lock backend', async () => {
     const { holdfast, texts } = await start();
     const pages = ['Overview', 'Jobs', 'Effects', 'Schedules'];
     await texts('header nav a').toEqual(pages);
@@ -143,7 +143,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await texts('a.row b').toEqual(['event/1']);
   });
 
-  test("tells a job's story, from a failed attempt to its checkpoint and effect", async () => {
+  test("shows a job's history, including a failed attempt, a checkpoint, and an effect", async () => {
     const { holdfast, page, visit, click, texts } = await start();
     let attempts = 0;
     const imports = holdfast.defineJob(
@@ -209,7 +209,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     expect(await bar.count()).toBe(0);
   });
 
-  test('only shows the start of a large payload or result', async () => {
+  test('truncates a large payload or result', async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const rows = Array.from({ length: 2_000_000 }, () => 1);
     await holdfast
@@ -224,7 +224,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     );
   });
 
-  test('only offers to skip onFailure for a job that has given up but whose onFailure is pending', async () => {
+  test('offers "Cancel and skip onFailure" instead of a retry while a job\'s onFailure is pending', async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const exports = holdfast.defineJob('export', () => fail('no paper'), {
       retries: 0,
@@ -256,7 +256,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await texts('h1 .badge').toEqual(['Cancelled']);
   });
 
-  test('only warns about an onFailure handler if it never committed', async () => {
+  test('warns about a failed job only if its onFailure never committed', async () => {
     const { holdfast, page, visit, texts } = await start();
     const exports = holdfast.defineJob('export', () => fail('no paper'), {
       retries: 0,
@@ -288,7 +288,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await texts('main button').toEqual(['Pause']);
   });
 
-  test("warns before a cancellation erases a payload, and doesn't offer a retry afterward", async () => {
+  test('warns before a cancellation erases a payload', async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const resets = holdfast.defineJob<string>('reset', { keepPayload: false });
     await resets.enqueue('secret', { id: 'a' });
@@ -355,7 +355,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await page.getByText('Attempt 2 started').waitFor();
   });
 
-  test("resolves an in-doubt effect on its job's page, where a click shows the real error", async () => {
+  test("resolves an in-doubt effect on its job's page", async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const payments = holdfast.defineJob('pay', (_, job) =>
       job.effect('charge/1', () => fail('socket hang up')),
@@ -427,7 +427,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     await page.getByRole('button', { name: 'Retry now' }).waitFor({ state: 'detached' });
   });
 
-  test("says when resuming a run leaves its failed jobs alone, and a double click can't undo a pause", async () => {
+  test('says that resuming a scheduled run skipped its failed atMostOnce job', async () => {
     const { holdfast, page, visit, click } = await start();
     const emails = holdfast.defineJob('email', () => fail('bounced'), { atMostOnce: true });
     await holdfast
@@ -453,7 +453,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     ['the overview', '', 'Retry all'],
     ['the list of jobs', 'jobs?name=sync', 'Retry all failed'],
     ["the schedule's page", 'schedules/nightly', 'Resume the last run'],
-  ])('a bulk retry on %s only includes ordered jobs after a warning', async (_, route, label) => {
+  ])('a bulk retry from %s warns before it retries ordered jobs', async (_, route, label) => {
     const { holdfast, page, visit, click, texts } = await start();
     const sync = holdfast.defineJob('sync', (_, job) => job.attempt > 1 || fail('timeout'), {
       retries: 0,
@@ -475,7 +475,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
       .toBe('completed');
   });
 
-  test('warns about both risks before retrying an atMostOnce job with an ordering key', async () => {
+  test('warns that retrying an atMostOnce job with an ordering key may run it twice and out of order', async () => {
     const { holdfast, page, visit, click, texts } = await start();
     const sync = holdfast.defineJob('sync', (_, job) => job.attempt > 1 || fail('timeout'), {
       atMostOnce: true,
@@ -507,7 +507,7 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     expect(await holdfast.schedules.list()).toMatchObject([{ isPaused: false }]);
   });
 
-  test('links a blocked ordering key to the job that blocks it, and asks before freeing the key', async () => {
+  test('links a blocked ordering key to the job that blocks it', async () => {
     const { holdfast, page, click, texts } = await start();
     const sync = holdfast.defineJob(
       'sync',

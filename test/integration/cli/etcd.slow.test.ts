@@ -45,7 +45,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
     expect(out).toContain('etcdctl alarm disarm');
   });
 
-  test('advance raises the tokens, and a lock can then be taken, renewed, and released', async () => {
+  test('locks still work after `store advance` raises the tokens', async () => {
     const { run } = await openEtcd();
     expect(await run('store', 'advance', `--above=${AHEAD}`)).toMatchObject({ code: 0 });
     const grant = (await run('lock', 'take', 'deploy')).out.trimEnd();
@@ -68,7 +68,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
     expect((await run('lock', 'who', 'z')).code).toBe(EXIT.free);
   });
 
-  test('adopt raises the tokens to the clock, or to --above', async () => {
+  test('`store adopt` raises the tokens to a value derived from the clock, or to --above', async () => {
     const { url, locks } = await openEtcd();
     const byClock = tokenByClock(Date.now());
     expect((await locks.backend.status()).lastToken).toBeLessThan(byClock);

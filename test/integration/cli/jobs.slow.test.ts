@@ -310,7 +310,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, '--url'));
   });
 
-  test('`cron run` resumes a failed run, which is then shown as successful everywhere', async () => {
+  test('`cron run` resumes a failed run instead of starting a new one', async () => {
     const { holdfast, run, expectFindings } = await start();
     const admin = holdfast.console({ ...MOUNT, allowActions: true });
     const runs: string[] = [];
@@ -352,7 +352,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await expectFindings(holdfast, ['failed-job'])).not.toContain('jobs retry');
   });
 
-  test('an atMostOnce job only restarts after an operator confirms that specific job', async () => {
+  test('a failed atMostOnce job can be retried only by ID, with --force', async () => {
     const { holdfast, run } = await start();
     const work = vi.fn(fail);
     await expect(
@@ -413,7 +413,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await run('effects show mail')).out).toContain(SECRET);
   });
 
-  test("neither a replica that's awaiting a job nor an identical late response needs manual intervention", async () => {
+  test("doctor doesn't flag a replica that's waiting for a job, or a late response that matches the saved one", async () => {
     const { holdfast, openHoldfast, expectFindings } = await start();
     const [late, end] = [Promise.withResolvers<string>(), Promise.withResolvers<void>()];
     const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
@@ -523,7 +523,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await reach(holdfast, 'sync', {});
   });
 
-  test('reopening an effect says that its job with an ordering key has to be retried', async () => {
+  test('reopening an effect tells the operator to retry its job if the job has an ordering key', async () => {
     const { holdfast, run } = await start();
     const sync = holdfast.defineJob('sync', (_, job) => job.effect('push', fail));
     await sync.enqueue(undefined, { id: 'a', orderingKey: '7' });
@@ -537,7 +537,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await reach(holdfast, 'sync', { 'in-doubt': 1 });
   });
 
-  test('a delayed job shows its due time, and only needs a worker once it is overdue', async () => {
+  test("a delayed job isn't reported as lacking a worker until it's overdue", async () => {
     const { url, holdfast, run, expectFindings } = await start();
     const runAt = new Date(Date.now() + 86_400_000);
     for (const id of ['a', 'b', 'c'])
@@ -558,7 +558,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await reach(holdfast, 'remind', {});
   });
 
-  test('a snoozed run shows when it will resume, and counts as finished even if it enqueued delayed jobs', async () => {
+  test('`cron ls` and `cron history` show when a snoozed run will resume', async () => {
     const { holdfast, run, expectFindings } = await start();
     const reminders = holdfast.defineJob('remind');
     holdfast.defineJob(
@@ -591,7 +591,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await expectFindings(holdfast, ['stalled-job'])).toContain('has stalled, snoozing');
   });
 
-  test("shows a job's attempts, and only reveals their errors where an operator asks for them", async () => {
+  test("the errors of a job's attempts appear only when an operator asks for them", async () => {
     const { holdfast, run } = await start();
     const imports = holdfast.defineJob(
       'import',
@@ -613,7 +613,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await ask(admin, 'job-data&name=import&id=a')).text).toContain(SECRET);
   });
 
-  test('shows progress and unique keys, and says when a unique key prevents a retry', async () => {
+  test("says when a job can't be retried because another job has its unique key", async () => {
     const { holdfast, run } = await start();
     const exports = holdfast.defineJob(
       'export',
@@ -641,7 +641,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
   });
 
-  test('only prints all of a large payload with --json', async () => {
+  test('truncates a large payload unless --json is passed', async () => {
     const { holdfast, run } = await start();
     const payload = 'x'.repeat(4 * 2 ** 20 - 2);
     await holdfast.defineJob<string>('import').enqueue(payload, { id: 'a' });
@@ -653,7 +653,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
   });
 
-  test("a job whose onFailure is pending can't be retried, and is only cancelled with --force", async () => {
+  test('cancelling a job whose onFailure is pending requires --force', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     holdfast.defineJob('billing', fail, {
       ...NO_RETRIES,
@@ -708,7 +708,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     );
   });
 
-  test("a cancellation that would erase a payload requires --erase-payload, and doesn't suggest a retry", async () => {
+  test('a cancellation that would erase a payload requires --erase-payload', async () => {
     const { holdfast, run } = await start();
     const resets = holdfast.defineJob('reset', (_: string) => fail(), {
       ...NO_RETRIES,
@@ -759,7 +759,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await readAdvice()).toContain('No idempotentFor window is open');
   });
 
-  test('a job that keeps retrying a deduplicated call is reported as stalled, with the reason', async () => {
+  test('a job that keeps retrying an idempotent effect is reported as stalled', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     const payments = holdfast.defineJob(
       'pay',
@@ -776,7 +776,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await run('effects show charge')).out).toContain("you don't have to decide yet");
   });
 
-  test('jobs that are blocked on the same effect are one finding, and an in-doubt job without an effect is reported too', async () => {
+  test('doctor reports one finding for several jobs that are blocked on the same effect', async () => {
     const { url, holdfast, expectFindings } = await start();
     const orders = holdfast.defineJob('order', (_, job) => job.effect('pay', fail));
     for (const id of ['a', 'b'])
@@ -787,7 +787,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await expectFindings(holdfast, ['in-doubt-job']);
   });
 
-  test('finds an in-doubt effect behind a page of abandoned effects, and mentions another namespace', async () => {
+  test('doctor finds an in-doubt effect behind 1,500 abandoned ones', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     await expect(holdfast.effect('pay', fail)).rejects.toThrow();
     await copyRow(url, 'effects', `'state', 'abandoned', 'first_called_at', ${LONG_AGO}`)(1_500);
@@ -798,7 +798,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       );
   });
 
-  test('100,000 failed jobs are one finding, and can be paged through and retried in bulk', async () => {
+  test('100,000 failed jobs can be paged through and retried in bulk', async () => {
     const { url, holdfast, run, expectFindings } = await start();
     await holdfast.defineJob('mail').enqueue(undefined, { id: 'a' });
     await copyRow(url, 'jobs', `'state', 'failed', 'at_most_once', false`)(100_000);
@@ -833,7 +833,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       );
   }
 
-  test("shows the schedules in both stores, and requires --store to remove a name that's in both", async () => {
+  test('`cron rm` requires --store if both the database and the lock backend have the schedule', async () => {
     const { holdfast, run } = await start();
     await holdfast.schedule('billing', RARELY, () => {}).triggerAndWait({ extra: true });
     await runOnce(holdfast.locks, 'billing');
@@ -873,7 +873,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
       expect((await ask(admin, read)).text).not.toContain(SECRET);
   });
 
-  test('a read-only console changes nothing, and shows no data even if asked', async () => {
+  test('a read-only console rejects actions, and requests for payloads or responses', async () => {
     const { holdfast } = await start();
     await failBilling(holdfast);
     const [viewer, admin] = [
@@ -926,7 +926,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(await holdfast.jobs.get('invoice', 'cy')).toMatchObject({ state: 'cancelled' });
   });
 
-  test("the metrics sum several guards, and count the guards that can't be read", async () => {
+  test('the metrics add up the findings of several Holdfast instances', async () => {
     const { holdfast, openHoldfast } = await start();
     const other = await openHoldfast({ namespace: 'shop/' });
     for (const one of [holdfast, other]) await expect(one.effect('pay', fail)).rejects.toThrow();
@@ -937,7 +937,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
   });
 });
 
-test("a wrong database is reported as a fault without its password, and isn't created", async () => {
+test("the error for an unreachable database doesn't reveal its password", async () => {
   const folder = temporaryDirectory();
   expect(await holdfast(`jobs --database sqlite:${folder}/a.db`)).toEqual(
     failed(EXIT.unavailable, "file doesn't exist"),

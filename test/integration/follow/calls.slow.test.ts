@@ -55,7 +55,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['ann']);
     });
 
-    test('the call fails even if the callback swallows a rejection, which is reported once', async () => {
+    test('fails even if the callback catches the error from a rejected write', async () => {
       const refusals: string[] = [];
       const { holdfast, sell } = await shop.open({
         onReject: ({ resource }) => refusals.push(resource),
@@ -74,7 +74,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual([]);
     });
 
-    test('a serialized grant fails as stale even if the callback swallows the failed commit', async () => {
+    test('fails with stale-token even if the callback catches the error from its commit (serialized grant)', async () => {
       const refusals: string[] = [];
       const { holdfast, pool, sell } = await shop.open({
         onReject: ({ resource }) => refusals.push(resource),
@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect([refusals, await shop.sales()]).toEqual([[shop.seat], []]);
     });
 
-    test('an owned lock fails as stale after a swallowed commit, while its successor is still working', async () => {
+    test('fails with stale-token even if the callback catches the error from its commit (owned lock)', async () => {
       const { holdfast, pool, sell } = await shop.open();
       const { seat: lock, locks, other } = shop;
       const [grant] = await locks.ownedLocks.acquire(lock, { owner: 'checkout', ttl: '2m' });
@@ -182,7 +182,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await holdfast.follow(shop.seat, () => {}, { waitTimeout: '10s' });
     });
 
-    test("a failed callback's open transaction can't commit, and a warning suggests the fix", async () => {
+    test("a failed callback's open transaction can't commit", async () => {
       const { holdfast, pool, sell } = await shop.open();
       let commit!: () => Promise<void>;
       const failed = holdfast.follow(shop.seat, async () => {
@@ -197,7 +197,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       ]);
     });
 
-    test("after close, an interrupted callback still can't write, but other code can", async () => {
+    test("a callback that's still running after close() can't write", async () => {
       const { holdfast, sell } = await shop.open();
       const leave = await stayInside((stay) =>
         holdfast.follow(shop.seat, () => stay().then(() => sell('old'))),
@@ -252,7 +252,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['own', 'withFence', 'follow']);
     });
 
-    test('a nested call also requires the outer lock, and nesting the same lock is a deadlock', async () => {
+    test('a write in a nested follow is rejected if the outer lock was lost', async () => {
       const { holdfast, sell } = await shop.open();
       const inner = () => holdfast.follow(`${shop.seat}/inner`, () => sell('ann'));
       await holdfast.follow(shop.seat, inner);
@@ -275,7 +275,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await shop.followReplaced(holdfast, lock);
     });
 
-    test("a reader fences off a following writer, but can't use `follow` itself", async () => {
+    test("a reader fences off an earlier writer's callback", async () => {
       const { holdfast, sell } = await shop.open({ kind: 'read-write-lock' });
       const lock = shop.locks.readWriteLock(shop.seat);
       const writer = await lock.acquire('write');
@@ -291,7 +291,7 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await expect(holdfast.follow(reader, () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
     });
 
-    test('follows an owned lock across renewals until the next holder arrives, like withFence', async () => {
+    test("an owned lock's callback can keep writing across renewals, until the next holder arrives", async () => {
       const { holdfast, sell } = await shop.open();
       const { seat: lock, locks } = shop;
       const terms = { owner: 'checkout', ttl: '2m' };
@@ -410,7 +410,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await holdfast.follow(shop.seat, () => pool.query('select'), { waitTimeout: '10s' });
   });
 
-  test('strict mode rejects a write that bypasses tx in an idempotent transaction, a checkpoint, or `store`', async () => {
+  test('strict mode rejects a write that bypasses tx in withIdempotencyKey, saveCheckpoint, or `store`', async () => {
     const { holdfast, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const seen: string[] = [];
     const bypass = async () => void seen.push(await outcomeOf(sell('ann')));
@@ -422,7 +422,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(seen).toEqual(Array(3).fill('invalid-argument'));
   });
 
-  test("a swallowed write that bypasses tx doesn't fail the callback, and is allowed after the commit", async () => {
+  test('in strict mode, withLock still commits if the callback catches the error from bypassing tx', async () => {
     const { holdfast, sell } = await shop.open({ follow: followQueries({ strict: true }) });
     const committed = Promise.withResolvers<void>();
     let later: Promise<unknown> | undefined;
@@ -461,14 +461,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
   });
 
-  test('a test backend can follow the same lock name as the application', async () => {
+  test('a lock from an in-memory backend can be followed inside a real lock with the same name', async () => {
     const { holdfast, sell } = await shop.open();
     const inTest = await shop.open({ locks: await startClient('memory:') });
     await holdfast.follow(shop.seat, () => inTest.holdfast.follow(shop.seat, () => sell('ann')));
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test('a long callback refreshes its high-water mark, and an open transaction keeps it from being pruned', async () => {
+  test("a callback's high-water mark isn't pruned while it has a transaction open", async () => {
     const read = async () =>
       (await shop.server.psql(`select at from holdfast_guard.mark where resource = '${shop.seat}'`))
         .stdout;

@@ -115,7 +115,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await shop.sales()).toEqual(Array(8).fill('innocent'));
     });
 
-    test("a rejected commit doesn't hand its terminated connection to a waiting request", async () => {
+    test("a connection that the server terminated before the commit isn't handed to a waiting request", async () => {
       const grant = await shop.locks.acquire(shop.seat);
       const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
       const isFull = Promise.withResolvers<void>();
@@ -219,7 +219,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   }
 
   test.each(['old', 'innocent'])(
-    'Prisma keeps the batches of one run apart, if %s is first',
+    "Prisma doesn't merge a stale holder's batch with another (%s is first)",
     async (first) => {
       const { holdfast, client } = await openWith('Prisma');
       const turns = { old: Promise.withResolvers<void>(), innocent: Promise.withResolvers<void>() };

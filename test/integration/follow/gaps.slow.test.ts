@@ -83,7 +83,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
         shop.followReplaced(holdfast, () => sell('old', openPoolOfCopy())),
     };
 
-  test.each(Object.entries(GAPS))('only protectTable rejects %s', async (_, write) => {
+  test.each(Object.entries(GAPS))('needs protectTable to reject %s', async (_, write) => {
     const opened = await shop.open();
     await write(opened);
     await protect();
@@ -95,7 +95,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ['bound to their callers', AsyncResource.bind, 'new'],
     ['control: unbound, even on a protected table', (task: () => unknown) => task, 'old'],
   ])(
-    'handles tasks that a shared queue runs in the context of a successor on another guard: %s',
+    "a shared queue can't pass off an old holder's task as the new holder's: %s",
     async (_, bind, sold) => {
       const { holdfast, sell } = await shop.open();
       const successor = await shop.open();
@@ -124,7 +124,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
   });
 
   test.each(['read committed', 'repeatable read', 'serializable'])(
-    'at %s, a protected table only accepts writes that follow its own lock',
+    "at %s, a protected table rejects writes that aren't made under its lock",
     async (level) => {
       const { holdfast, pool, sell } = await shop.open();
       await protect();

@@ -27,7 +27,7 @@ import { FAILURE, type Guard, INSERT, loadCopyOfPg, outcomeOf, STALE, useShop } 
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
 
-  test('pg is only patched if the `follow` option is set', async () => {
+  test('pg is patched only if the `follow` option is set', async () => {
     const copy = loadCopyOfPg();
     const pool = shop.openPoolOf(copy);
     const prototypes = [copy.Client.prototype, Object.getPrototypeOf(copy.Pool.prototype)];
@@ -43,7 +43,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(describeAll()).not.toEqual(before);
   });
 
-  test("restoring a spy after startup doesn't remove the hook", async () => {
+  test("restoring a spy after startup doesn't undo the patch to pg", async () => {
     const copy = loadCopyOfPg();
     const spies = [
       vi.spyOn(copy.Client.prototype, 'query'),
@@ -60,7 +60,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(late).rejects.toMatchObject(STALE);
   });
 
-  test("OpenTelemetry only sees the application's statement, and can be disabled and enabled again", async () => {
+  test("OpenTelemetry sees the application's statement without the token check", async () => {
     const exporter = new InMemorySpanExporter();
     const tracing = new PgInstrumentation();
     onTestFinished(() => tracing.disable());
@@ -84,7 +84,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
   });
 
-  test("two copies of Holdfast share the hook, and respect each other's outside() calls", async () => {
+  test("two copies of Holdfast respect each other's outside() calls", async () => {
     const { holdfast, pool, sell } = await shop.open();
     vi.resetModules();
     const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
@@ -99,7 +99,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['outside', 'outside']);
   });
 
-  test("a guard on Prisma's pool can't follow until another guard has hooked the Prisma client", async () => {
+  test("following Prisma's pg pool is rejected until a guard has been opened on the PrismaClient", async () => {
     const { holdfast, pool } = await shop.open();
     const { client } = await openPrisma(new PrismaPg(pool));
     const refusal = { code: 'unsupported', message: expect.stringContaining('PrismaClient') };
@@ -129,7 +129,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     }
 
     test.each([true, false])(
-      "a failed method's leftover tasks can only write without `follow` (follow: %s)",
+      "`follow` blocks writes from a failed method's leftover tasks (follow: %s)",
       async (follow) => {
         const [forTick, forJob] = [await shop.open(), await shop.open()];
         const ended = Promise.withResolvers<void>();
@@ -160,7 +160,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       },
     );
 
-    test('startup fails if the guard lacks the option, and @DatabaseCron suggests an alternative', async () => {
+    test('startup fails if a decorator sets `follow` but the guard was opened without followQueries()', async () => {
       const holdfast = await shop.openWithoutFollow();
       await expect(start(holdfast, DefineJob('a', { follow: true }), () => {})).rejects.toThrow(
         '{ follow: followQueries() }',

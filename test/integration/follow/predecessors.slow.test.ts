@@ -27,7 +27,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded' });
   }
 
-  test("a shared queue can't run a slow, replaced callback's task in its successor's context", async () => {
+  test("a replaced holder can't write by sharing a task queue with the next holder", async () => {
     const { holdfast, sell } = await shop.open();
     const [successorQueued, late] = [
       Promise.withResolvers<void>(),
@@ -46,7 +46,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([await late.promise, await shop.sales()]).toEqual(['stale-token', ['new']]);
   });
 
-  test('a shared queue cannot pass a stale write through a protected table, however slow the old callback is', async () => {
+  test("a replaced holder can't write to a protected table through a shared task queue, however long it pauses", async () => {
     const { holdfast, sell } = await shop.open();
     await protectTable(shop.owner, 'sales', { lock: '{seat}' });
     onTestFinished(() => unprotectTable(shop.owner, 'sales'));
@@ -71,7 +71,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ]);
   });
 
-  test('a hung callback blocks only its own lock in its own process, and only until it returns', async () => {
+  test('a hung callback blocks later calls for the same lock, but not in other processes', async () => {
     const [{ holdfast, sell }, replica] = [await shop.open(), await shop.open()];
     const ended = Promise.withResolvers<void>();
     await abandon(holdfast, () => ended.promise);
@@ -88,7 +88,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(shop.warnings.map(({ message }) => message).join()).toContain('has to stop its work');
   });
 
-  test('a signal aborts the wait for a hung callback, and wait: 0 skips it', async () => {
+  test('a signal or waitTimeout: 0 stops a call from waiting for a hung callback', async () => {
     const { holdfast, sell } = await shop.open();
     const ended = Promise.withResolvers<void>();
     await abandon(holdfast, () => ended.promise);
@@ -105,7 +105,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual([]);
   });
 
-  test('a job whose earlier attempt is hung in this process uses up its retries, but can be retried later', async () => {
+  test('a job fails if its earlier attempt is still hung in the same process', async () => {
     const { holdfast, sell } = await shop.open();
     const [entered, wake] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     let runs = 0;

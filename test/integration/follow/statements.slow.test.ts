@@ -101,7 +101,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
       return { ...(await shop.open()), client: await connectPg(pooler?.url ?? shop.url) };
     }
 
-    test.each(Object.entries(WRITES))('only the holder writes with %s', async (_, write) => {
+    test.each(Object.entries(WRITES))('a stale holder cannot write with %s', async (_, write) => {
       const { holdfast, client } = await open();
       await holdfast.follow(shop.seat, () => write(client, shop.seat));
       await expect(
@@ -154,7 +154,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
   });
 
-  test('a followed statement costs no extra round trip', async () => {
+  test("checking a statement's token costs no extra round trip", async () => {
     await using proxy = await startProxy(shop.server.port);
     const url = shop.url.replace(String(shop.server.port), String(proxy.port));
     const { holdfast, pool, sell } = await shop.open({}, shop.openPool({}, url));
@@ -168,7 +168,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([await holdfast.follow(shop.seat, count), await count()]).toEqual([5, 5]);
   });
 
-  test('a query that begins a transaction and locks a table returns its usual results, and changes no settings', async () => {
+  test('"begin; lock table" in one query returns the same results as without follow', async () => {
     const { holdfast, pool } = await shop.open({}, shop.openPool({ max: 1 }));
     const work = async () => {
       const begun = await pool.query('begin isolation level serializable; lock sales');
@@ -233,7 +233,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test('a transaction that began earlier can only read during the callback, and can write again afterward', async () => {
+  test("a transaction that began before the callback can't write during the callback", async () => {
     const { holdfast, pool, sell } = await shop.open();
     await transact(pool, async (tx) => {
       await sell('before', tx);
@@ -251,7 +251,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['before', 'after']);
   });
 
-  test('a transaction that the callback began is checked no matter which context its statements come from', async () => {
+  test("`outside` can't bypass the token check in a transaction that the callback began", async () => {
     const { holdfast, pool, sell } = await shop.open();
     const late = shop.followReplaced(holdfast, () =>
       transact(pool, (tx) => holdfast.outside(() => sell('old', tx))),
@@ -270,7 +270,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann']);
   });
 
-  test("fences a second pool, but doesn't affect another database or reads from a standby", async () => {
+  test('rejects a stale write through a second pool on the same database', async () => {
     await shop.server.psql('create database logs owner app');
     const standby = await startStandby(shop.server);
     onTestFinished(() => standby.stop());
@@ -309,7 +309,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['ann', 'set-up', 'set-up', 'innocent']);
   });
 
-  test("a successor terminates a slow statement, and the pool doesn't reuse its connection", async () => {
+  test("the next holder terminates the old holder's slow statement", async () => {
     const { holdfast, pool, sell } = await shop.open({}, shop.openPool({ max: 1 }));
     const isAsleep = async () =>
       (await shop.server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))

@@ -94,7 +94,7 @@ for (const [title, programs, start] of BACKENDS) {
         expect(await a.acquire({ name, waitMs })).toMatchObject({ status: 409, holder: 'node' });
     });
 
-    test("a retried acquire returns the same grant, and doesn't take the lock again after its release", async () => {
+    test('a retried acquire with the same idempotency key returns the same grant', async () => {
       const [name, key] = ['repeat', randomUUID()];
       const [held, ...copies] = await Promise.all(
         [a, b, a, b].map((one) => one.acquire({ name }, key)),
@@ -125,7 +125,7 @@ for (const [title, programs, start] of BACKENDS) {
     });
 
     test.for([0, 20_000])(
-      'only a retry of the same request can take over a lock that a killed replica was granted (waitMs %d)',
+      'after a replica is killed, only a retry of its request can claim the lock that it was granted (waitMs %d)',
       async (waitMs) => {
         const [name, key] = [`killed/${waitMs}`, randomUUID()];
         const body = { name, ttlMs: 600_000, holder: 'ada' };
@@ -158,7 +158,7 @@ for (const [title, programs, start] of BACKENDS) {
       expect(await a.inspect(name)).toMatchObject({ holders: [], waiters: [] });
     });
 
-    test("a grant expires without renewals, and its handle doesn't work for a later grant with the same key", async () => {
+    test("an expired grant's handle can't renew or release a later grant with the same idempotency key", async () => {
       const [name, key] = ['expiry', randomUUID()];
       const sentAtMs = performance.now();
       const old = await a.acquire({ name }, key);

@@ -114,7 +114,7 @@ test('`holdfast api` requires a secret unless it only listens on loopback', asyn
   );
 });
 
-test("a grant's stored record doesn't reveal its handle, and isn't copied to another backend", async () => {
+test("a grant's stored record doesn't reveal its handle", async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
   const { items } = await locks.backend.records({ prefix: '', limit: 9 });
@@ -124,7 +124,7 @@ test("a grant's stored record doesn't reveal its handle, and isn't copied to ano
   expect(await copy(locks.backend, target.backend)).toEqual({ records: 0, holders: 1 });
 });
 
-test('waits are limited in number, and closing a replica ends its waits but not its grants', async () => {
+test('closing a replica ends its waiting requests, but not its grants', async () => {
   const other = await start();
   const { locks, api } = await start({ waitsMax: 1 }, other.locks);
   const held = await api.acquire(LONG_WAIT);
@@ -137,7 +137,7 @@ test('waits are limited in number, and closing a replica ends its waits but not 
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test("a retry gets the original request's grant when that caller disconnected and its commit got no response", async () => {
+test('a retry gets the original grant if the first request disconnected while it was committing', async () => {
   const other = await start();
   const { locks, api } = await start({}, other.locks);
   const [key, left] = [randomUUID(), new AbortController()];
@@ -153,7 +153,7 @@ test("a retry gets the original request's grant when that caller disconnected an
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test("a slow request that's being replaced by its retry can't commit, and responds with the retry's grant", async () => {
+test("a slow request that's overtaken by its retry responds with the retry's grant", async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -170,7 +170,7 @@ test("a slow request that's being replaced by its retry can't commit, and respon
   expect(await api.renew(repeat)).toMatchObject({ status: 200 });
 });
 
-test("a late retry doesn't cancel a lock request whose grant the caller already has", async () => {
+test("a late retry doesn't cancel the grant that the original request already returned", async () => {
   const [{ locks, api }, key] = [await start(), randomUUID()];
   const commit = delayFirst(locks, isCommit);
   const slow = api.acquire({ name }, key);
@@ -185,7 +185,7 @@ test("a late retry doesn't cancel a lock request whose grant the caller already 
   expect(await api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a request resumes waiting when the duplicate that replaced it gives up', async () => {
+test('a request keeps waiting for the lock after a duplicate of it times out', async () => {
   const [{ api }, key] = [await start(), randomUUID()];
   const first = await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT, key);
@@ -235,7 +235,7 @@ test("a forged ticket can't make a retry cancel another caller's lock request", 
   await waiting;
 });
 
-test('if the backend rejects writes, a release still works and a failed acquire leaves the lock free', async () => {
+test('a release still works when the backend is out of space', async () => {
   const { locks, api } = await start();
   const held = await api.acquire({ name });
   intercept(locks, isWrite, async () => [{ type: 'rejected', code: 'no-space', message: 'full' }]);

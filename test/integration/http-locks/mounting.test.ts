@@ -108,7 +108,7 @@ test('the console only responds at its own path', async () => {
   expect(await send('/holdfast?api=overview')).toBe(200);
 });
 
-test("a trailing slash reaches the console, but doesn't bypass a login on its exact path", async () => {
+test("a trailing slash doesn't bypass a login that protects the console's exact path", async () => {
   const handler = consoleHandler(await openClient(), OPEN);
   const app = new Hono()
     .use('/holdfast', async (c, next) => (c.req.header('cookie') ? await next() : c.text('', 401)))

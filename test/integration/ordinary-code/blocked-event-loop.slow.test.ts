@@ -58,7 +58,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
       { ...usual, store, shape: 'after a download' } as const,
     ]),
   ])(
-    'five jobs compute each page once on $store, with $replicas replicas and $stepMs ms steps $shape',
+    'no page is computed twice on $store when $replicas replicas block for $stepMs ms $shape',
     async ({ store, replicas, ...settings }, context) => {
       const { expect } = context;
       const { jobs, notes, computed, logs, startReplica } = await setUp(context, store);
@@ -90,7 +90,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
     { ...together, stepMs: 4_500, store: 'sqlite' },
     { ...together, stepMs: 3_000, pages: 1, shape: 'before returning' },
   ])(
-    'a worker keeps its jobs on $store when five $stepMs ms steps $shape run back to back',
+    'a worker keeps its five jobs on $store when each one blocks for $stepMs ms $shape',
     async ({ store, ...settings }, context) => {
       const { expect } = context;
       const { jobs, computed, logs, startReplica } = await setUp(context, store);
@@ -109,7 +109,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
 
   const LONG_STEP = { pages: 1, stepMs: 15_000, shape: 'before the commit' } as const;
 
-  test('a 15-second step commits when no other worker has taken the job', async (context) => {
+  test('a job that blocks for 15 seconds still commits if no other worker has taken it', async (context) => {
     const { jobs, notes, computed, logs, startReplica } = await setUp(context, 'postgres');
     await startReplica(LONG_STEP);
     await jobs.enqueueAndWait(undefined, { id: 'a' });
@@ -118,7 +118,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
   });
 
   test.for(['postgres', 'mysql'] as const)(
-    'a step that blocks its transaction for too long on %s logs the cause and the fix',
+    'blocking for too long inside a transaction on %s logs the cause and the fix',
     async (store, context) => {
       const { jobs, logs, startReplica } = await setUp(context, store);
       await startReplica({ ...LONG_STEP, shape: 'inside the commit' });
@@ -131,7 +131,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
     },
   );
 
-  test('a job that is taken over during a long step logs the cause and the fix', async (context) => {
+  test('a worker that loses its job by blocking for too long logs the cause and the fix', async (context) => {
     const { expect } = context;
     const { jobs, computed, logs, startReplica } = await setUp(context, 'postgres');
     await startReplica({ ...LONG_STEP, stepMs: 25_000 });

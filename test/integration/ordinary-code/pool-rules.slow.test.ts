@@ -98,7 +98,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     context.expect(order).toEqual(times(20, (at) => at));
   });
 
-  test('different kinds of calls stay in order after the first one had to give its lock back', async (context) => {
+  test('calls for one lock stay in order after an exhausted pool forces the first ones to release it', async (context) => {
     const { expect } = context;
     const { holdfast, other, exhaust } = await openTwo(context, backend);
     const grant = await other.locks.acquire('stock');
@@ -156,7 +156,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await slow;
   });
 
-  test('a call whose `begin` gets no response frees its lock and finishes on another connection', async (context) => {
+  test('a call whose `begin` gets no response finishes on another connection', async (context) => {
     const { holdfast, other, silenceNext } = await openTwo(context, backend);
     const isSent = silenceNext(/^begin.*stock/s);
     const call = holdfast.withLock('stock', selectOne);
@@ -200,7 +200,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await Promise.all(holders);
   });
 
-  test("tryWithLock gives up on an exhausted pool, but the call behind it doesn't", async (context) => {
+  test('tryWithLock times out on an exhausted pool without failing the withLock queued behind it', async (context) => {
     const { holdfast, exhaust } = await openTwo(context, backend);
     const free = await exhaust();
     const tried = holdfast.tryWithLock('report', selectOne).catch((error) => error);
@@ -211,7 +211,7 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await waiting;
   });
 
-  test("a call gives its lock back while one of its `guards` doesn't respond", async (context) => {
+  test('withLock releases its lock while one of its `guards` is unresponsive', async (context) => {
     const { holdfast, other } = await openTwo(context, backend);
     const [isFencing, isBack] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const guard = { fence: () => Promise.resolve(isFencing.resolve()).then(() => isBack.promise) };
@@ -279,7 +279,7 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     await outer;
   });
 
-  test('nested calls with `guards` only take their leases when they have a slot', async (context) => {
+  test("nested calls with `guards` don't take their locks until they can get a connection", async (context) => {
     const { holdfast } = await openTwo(context, 'Redis');
     let held = 0;
     let heldMax = 0;

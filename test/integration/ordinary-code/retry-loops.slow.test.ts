@@ -61,7 +61,7 @@ describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
       });
   });
 
-  test('shows up in the diagnosis while it waits for yet another retry', async (context) => {
+  test('is reported as stalled if it keeps failing with unlimited retries', async (context) => {
     const { expect } = context;
     const { holdfast } = await (await startApp(context)).open();
     const fail = () => Promise.reject(new Error('still broken'));

@@ -62,7 +62,7 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
   };
 
   test.for(Object.entries(ENDINGS))(
-    'the next replica sends the emails that were rejected by a shutdown without a drain, even though the handler %s',
+    'the next replica sends the emails that a shutdown interrupted, even if the old handler %s',
     async ([, end], context) => {
       const { app, old, next, mailer } = await setUp(context);
       const define = ({ holdfast }: Replica) =>
@@ -95,7 +95,7 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     context.expect(mailer.sent.sort()).toEqual(USERS);
   });
 
-  test("a job isn't done if it didn't await its effects", async (context) => {
+  test("a job fails if it doesn't await its effects", async (context) => {
     const app = await startApp(context);
     const { holdfast } = await app.open();
     const wrap = app.wrapIn(library, 2);
@@ -126,7 +126,7 @@ describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
       .toMatchObject({ state: 'waiting' });
   });
 
-  test("isn't done if another guard rejected the emails that fastq ran in a request's context", async (context) => {
+  test("isn't done if another guard's shutdown rejected the emails that it queued in fastq", async (context) => {
     const { app, old, next, mailer } = await setUp(context);
     const other = await app.open();
     const queue = app.wrapIn('fastq', 1);

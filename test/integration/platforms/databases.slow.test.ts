@@ -67,7 +67,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
       });
   }
 
-  test("with fsync off, each call's error names the option that allows it", async () => {
+  test('with fsync off, the startup error says how to pass allowUnsafe', async () => {
     await using emulation = await emulate(POSTGRES_PLATFORMS['fsync off']!);
     const pool = openPool(emulation.url);
     await expectRejection(

@@ -64,15 +64,12 @@ test.each([
   [{ VERCEL: '1', VERCEL_URL: 'a' }, false],
   [{ VERCEL_URL: 'a', VERCEL_REGION: 'dev1' }, false],
   [{ VERCEL_URL: 'a', VERCEL_REGION: 'fra1' }, true],
-])(
-  'with the environment variables %j the default is %s, and the option overrides it',
-  (env, expected) => {
-    vi.unstubAllEnvs();
-    for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
-    expect(isServerless({})).toBe(expected);
-    expect(isServerless({ serverless: !expected })).toBe(!expected);
-  },
-);
+])('with the environment variables %j, `serverless` defaults to %s', (env, expected) => {
+  vi.unstubAllEnvs();
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  expect(isServerless({})).toBe(expected);
+  expect(isServerless({ serverless: !expected })).toBe(!expected);
+});
 
 test('rejects features that need a long-running process or a single machine', async () => {
   await expect(connect('memory:', { releaseInBackground: true })).rejects.toMatchObject(

@@ -73,7 +73,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
     expect(await jobs.cancel(BUSY)).toBe(ids.length);
   });
 
-  test("doesn't add to the buffers that a request reads, however stale the statistics are", async () => {
+  test("doesn't make queries read more buffers, even with stale statistics", async () => {
     const scene = await openScene();
     const pool = openPool(scene.server.url, { max: 1 });
     onTestFinished(() => pool.end());
@@ -101,7 +101,7 @@ describe.skipIf(!hasPostgres)('a long backlog on PostgreSQL', SLOW, () => {
 describe.skipIf(!installed('mariadbd'))('a long backlog on MySQL', SLOW, () => {
   const openScene = useServer(startMysqlShop);
 
-  test("doesn't add to the rows that a request reads", async () => {
+  test("doesn't make queries read more rows", async () => {
     const scene = await openScene();
     const connection = await createConnection(scene.server.url);
     onTestFinished(() => connection.end());
@@ -120,7 +120,7 @@ describe.skipIf(!installed('mongod'))('a long backlog on MongoDB', SLOW, () => {
   // The application's user isn't allowed to read the server's counters.
   const openScene = useServer(() => startMongoShop({ hasLogin: false }));
 
-  test("doesn't add to the index entries and documents that a request reads", async () => {
+  test("doesn't make queries read more index entries or documents", async () => {
     const scene = await openScene();
     const client = new MongoClient(scene.server.url);
     onTestFinished(() => client.close());

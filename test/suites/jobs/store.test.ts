@@ -202,7 +202,7 @@ function testRows(): void {
     }
   });
 
-  test('only writes and counts rows that are new or match the filter', async () => {
+  test('insert, update, and remove return the number of rows that they affected', async () => {
     expect([await add('a'), await run(raise('a')), await add('a'), await add('a', 'b')]).toEqual([
       1, 1, 0, 1,
     ]);
@@ -276,7 +276,7 @@ function testRows(): void {
 }
 
 function testOrdering(): void {
-  test('a new ticket is higher than every committed ticket, whichever process draws it', async () => {
+  test('the ticket that orders a new job is higher than every committed one, in any process', async () => {
     const other = await scene.open();
     let highest = -1;
     for (const [at, id] of range(20).entries()) {
@@ -329,7 +329,7 @@ function testOrdering(): void {
 }
 
 function testLocks(database: string): void {
-  test("a locked row doesn't block reads or duplicate inserts, and makes an update fail quickly", async () => {
+  test("a locked row doesn't block reads or duplicate inserts", async () => {
     await add('a');
     const leave = await stayInside((stay) => commit(scene.own, [raise('a')], stay));
     expect([await listIds({ commits: 0 }), await add('a')]).toEqual([['a'], 0]);
@@ -391,7 +391,7 @@ function testLocks(database: string): void {
   });
 
   test.each(['awaits', 'runs a long statement'])(
-    'evict uses either tag to abort a transaction that %s',
+    'evict aborts a transaction that %s, given any one of its tags',
     async (state) => {
       const holder = await scene.open();
       const tags = [randomUUID(), randomUUID()];

@@ -63,7 +63,7 @@ const BARRIERS = [
 
 const COUNTERS = [
   {
-    name: 'concurrent additions from several processes and tasks are all counted',
+    name: 'a counter includes concurrent additions from several processes and tasks',
     run: async (world: World) => {
       const clients = ['a', 'b', 'c'].map((name) => world.client(name));
       const pending = clients.flatMap((client) =>
@@ -75,7 +75,7 @@ const COUNTERS = [
     },
   },
   {
-    name: 'an addition whose response was lost counts once and returns its original result',
+    name: 'an addition to a counter counts once even if its response is lost',
     run: async (world: World) => {
       const { client, connection } = world.connect('a');
       const counter = client.counter('c');
@@ -323,7 +323,7 @@ const CELLS = [
 
 const EPOCHS = [
   {
-    name: 'after a new epoch starts above a high-water mark, the next token exceeds that mark',
+    name: 'the next token exceeds a high-water mark once the backend has been advanced past it',
     run: async (world: World) => {
       const locks = world.client();
       const grant = await locks.acquire('a');
@@ -345,7 +345,7 @@ const EPOCHS = [
     },
   },
   {
-    name: 'repeating a unique claim in a new epoch returns a token above those of the old epoch',
+    name: "repeating a unique claim after the backend's tokens were advanced returns a higher token",
     run: async (world: World) => {
       const unique = world.client('a').unique('name');
       const above = (await unique.claim('me')).token + 1_000;

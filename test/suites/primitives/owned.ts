@@ -38,7 +38,7 @@ const CASES = [
     },
   },
   {
-    name: 'an owned lock expires with the TTL of its last renewal, and the waiter gets a higher token',
+    name: 'an owned lock expires with the TTL of its last renewal',
     run: async (world: World) => {
       const locks = locksOf(world);
       const [first] = await locks.acquire('a', FIRST);
@@ -64,7 +64,7 @@ const CASES = [
     },
   },
   {
-    name: 'an owner can only reacquire a lock with reentrant, and keeps it if that call fails',
+    name: "an owner can't acquire its own lock again without reentrant",
     run: async (world: World) => {
       const locks = locksOf(world);
       const [grant] = await locks.acquire('a', FIRST);

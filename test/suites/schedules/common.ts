@@ -28,7 +28,7 @@ export function testCommonBehavior(open: OpenScheduler<Scheduler>): void {
     test.concurrent(name, CASE_LIMIT, async (context) => run(await Scene.open(open, context)));
 
   check(
-    'a new cron pattern applies to future runs, and the old one returns after a rollback',
+    'a new cron pattern applies until the replica that defined it shuts down',
     async (scene) => {
       await scene.start({ cron: '2,4,7 * * * *' });
       await scene.reach(2, 3);

@@ -183,7 +183,7 @@ export function testDatabaseSchedules(name: StoreName): void {
   }
 
   check(
-    'a run reports the failed jobs that it enqueued, and trigger only retries those',
+    'after a completed run, trigger retries just the jobs that it enqueued and that failed',
     async (scene) => {
       const { schedules } = scene.operator.holdfast;
       const { holdfast } = await scene.connect();
@@ -214,20 +214,17 @@ export function testDatabaseSchedules(name: StoreName): void {
     },
   );
 
-  check(
-    'after a successful run, trigger needs extra: true to add another, which works even when paused',
-    async (scene) => {
-      const { schedules } = scene.operator.holdfast;
-      await scene.start();
-      await scene.reach(1);
-      await scene.expectHistory('1 completed');
-      await schedules.pause(NAME);
-      await expect(schedules.trigger(NAME)).rejects.toMatchObject({ code: 'conflict' });
-      const { id } = await schedules.trigger(NAME, { extra: true });
-      await scene.expect(schedules.list, [{ last: { id, state: 'completed' } }]);
-      expect(scene.begun).toHaveLength(2);
-    },
-  );
+  check('after a successful run, trigger needs extra: true to start another', async (scene) => {
+    const { schedules } = scene.operator.holdfast;
+    await scene.start();
+    await scene.reach(1);
+    await scene.expectHistory('1 completed');
+    await schedules.pause(NAME);
+    await expect(schedules.trigger(NAME)).rejects.toMatchObject({ code: 'conflict' });
+    const { id } = await schedules.trigger(NAME, { extra: true });
+    await scene.expect(schedules.list, [{ last: { id, state: 'completed' } }]);
+    expect(scene.begun).toHaveLength(2);
+  });
 
   test("Vitest's fake timers start a scheduled run, and stop waits for it", async ({
     onTestFinished,

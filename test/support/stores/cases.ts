@@ -39,7 +39,7 @@ export function held(
 const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
-  async 'nothing commits if a joined lock is lost'({ holdfast, locks, write, readAll }) {
+  async 'nothing commits if a lock taken with { tx } is lost'({ holdfast, locks, write, readAll }) {
     const callback = async (tx: unknown) => {
       await holdfast.withLock('b', () => write(tx, 'b', 'credit'), { tx });
       await locks.forceRelease('b', { reason: 'a test' });

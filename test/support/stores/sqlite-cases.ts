@@ -236,7 +236,7 @@ const CASES: Cases<SqliteFixture> = {
     });
     assert.deepEqual(await readAll(), { a: 'x' });
   },
-  async 'a call started by the callback runs after the commit, even through another guard'({
+  async "a Holdfast call that's started inside the callback runs after the commit"({
     holdfast,
     guard,
     locks,

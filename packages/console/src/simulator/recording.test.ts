@@ -91,7 +91,7 @@ test("a sleeping laptop's timer stops only if its clock does", () => {
   expect(passedMs('Clock stops during sleep, no fencing')).toBeCloseTo(500);
 });
 
-test('the list of writes keeps the latest stale write when newer ones push it out', () => {
+test('the list of writes keeps showing the latest stale write, even when newer writes fill the list', () => {
   const rows = (rowsMax: number): string[] =>
     summarizeWrites(open().writes, rowsMax).map(({ write, count }) => `${count} ${write.result}`);
   expect(rows(5)).toEqual(['2 accepted', '2 accepted', '1 rejected', '15 accepted']);

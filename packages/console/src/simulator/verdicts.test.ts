@@ -17,7 +17,7 @@ const measured = ({ figures }: Recording, what: string): number =>
   figures.find((figure) => figure.what === what)!.measured;
 
 describe.each(SCENARIOS)('$name', ({ name: scenario, variants }) => {
-  test.each(variants)('$name opens on a run that shows its verdict', (variant) => {
+  test.each(variants)('$name is broken only if it is meant to fail', (variant) => {
     const { figures, sentences, writes, hasResource } = open({ scenario, variant: variant.name });
     const { isBroken, reason } = judge(figures);
     expect(isBroken, reason).toBe(variant.isMeantToFail ?? false);
@@ -28,7 +28,7 @@ describe.each(SCENARIOS)('$name', ({ name: scenario, variants }) => {
 });
 
 test.each(findSystem('algorithms').variants)(
-  '$name is OK in its smallest group',
+  '$name gets the verdict OK with its minimum number of members',
   ({ name, sizes }) => {
     const { figures } = open({ scenario: 'algorithms', variant: name, members: `${sizes[0]}` });
     expect(judge(figures).label).toBe('OK');
@@ -44,12 +44,12 @@ test.each([
   [{ scenario: 'cdn' }, crash(0, 1), 'Caches left stale: 100%'],
   [{ scenario: 'head-of-line-blocking' }, crash(3, 1), 'Tokens lost: 1'],
   [{ scenario: 'routers' }, crash(2, 2_000), 'Availability after the failure: 0%'],
-])('a fault that the reader adds changes the verdict of %j', (query, fault, reason) => {
+])('injecting a fault changes the verdict of the run %j', (query, fault, reason) => {
   expect(judge(open(query).figures).isBroken).toBe(false);
   expect(judge(open(query, [fault]).figures).reason).toContain(reason);
 });
 
-test('removing the guard makes the opening run count as broken', () => {
+test('removing the guard makes the default run count as broken', () => {
   expect(judge(open({}).figures).isBroken).toBe(false);
   expect(judge(open({ guard: 'no' }).figures).reason).toBe('Stale writes accepted: 1 (must be 0).');
 });
@@ -81,7 +81,7 @@ test('the ad hoc network draws every new link that it counts', () => {
   expect(run.sentences.some(({ text }) => text.includes('repairs'))).toBe(true);
 });
 
-test("a rover's messages wait for its antenna, and fly one at a time", () => {
+test("a rover's antenna sends its messages one at a time", () => {
   const run = open({ scenario: 'rovers', variant: 'Ricart–Agrawala' });
   const requests = run.messages.slice(0, 4);
   expect(requests.map(({ atMs, departsAtMs }) => (departsAtMs - atMs) / 60_000)).toEqual([

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { formatMember, formatMs, formatRunningMs, formatToken, roundUpMs } from './words.ts';
 
-test('members have letters, and tokens show their epoch', () => {
+test('formats members as letters, and large tokens as epoch:number', () => {
   expect([0, 25, 26, 31].map(formatMember)).toEqual(['A', 'Z', 'AA', 'AF']);
   expect([7, 5 * 2 ** 32 + 12].map(formatToken)).toEqual(['7', '5:12']);
 });

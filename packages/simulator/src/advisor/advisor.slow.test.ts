@@ -68,7 +68,7 @@ describe('the advisor', () => {
     expect(notes).toContain('the simulation adds a third');
   });
 
-  test('recommends a lockDelay for three regions without a guard, and counts replication in the wait', () => {
+  test('recommends a lockDelay for three regions without a guard', () => {
     const { steps, code } = ask({ members: 3, delayMs: 80, checksTokens: false });
     expect(steps.Wait).toMatch(/^320 ms.*replication/);
     expect(steps.TTL).toContain('70 s');

@@ -31,7 +31,7 @@ describe.each([
   });
 
   test.each([true, false])(
-    'only stays safe during a partition if the resource checks tokens (checksTokens: %s)',
+    'a partition causes stale writes unless the resource checks tokens (checksTokens: %s)',
     (checksTokens) => {
       const { exclusion } = simulate(
         {

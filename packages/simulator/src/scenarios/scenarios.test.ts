@@ -25,7 +25,7 @@ test('every classic mistake can be run as a scenario', () => {
   expect(failing.map(({ name }) => name)).toEqual(MISTAKES.map(({ name }) => name));
 });
 
-test("in the first router run, the standby takes over with the witness's vote when the active router crashes", () => {
+test("the standby router takes over with the witness's vote when the active router crashes", () => {
   const [{ setup, untilMs }] = routers.variants as [(typeof routers.variants)[0]];
   const { holders } = simulate(setup(1), { untilMs });
   expect({ faults: setup(1).faults, holders }).toEqual({

@@ -14,7 +14,7 @@ const stale: Figure = {
   agrees: true,
 };
 
-test('a figure that misses its requirement is broken, even if theory predicted it', () => {
+test('a measurement that misses its requirement makes the run broken, even if theory predicted it', () => {
   expect(judge([{ ...stale, measured: 0 }, stale])).toEqual({
     isBroken: true,
     label: 'Broken',

@@ -16,7 +16,7 @@ import {
 
 export const HANDLE_CASES: Case[] = [
   ...cases([], {
-    async 'createHoldfast passes its options to the lock client that it opens, and close closes that too'({
+    async 'createHoldfast passes its options to the lock client that it opens'({
       open,
       locksUrl,
       locks,
@@ -89,7 +89,7 @@ export const HANDLE_CASES: Case[] = [
       await using locks = await connect(backend);
       await fails(open({ locks }), 'backend-mismatch');
     },
-    async "only the first callback that doesn't use its tx is logged, along with its lock name"({
+    async 'the warning about an unused tx is logged only once'({
       open,
       locksUrl,
       a,
@@ -106,7 +106,7 @@ export const HANDLE_CASES: Case[] = [
       for (const name of [b, c]) await holdfast.withLock(name, nothing);
       assert.deepEqual(warnings, [b]);
     },
-    async 'close aborts waiting calls, but leaves a lock client that was passed in open'({
+    async "close doesn't close a lock client that the application passed in"({
       open,
       locks,
       other,

@@ -75,7 +75,7 @@ export const JOB_CASES: Case[] = [
       await assert.rejects(call, FAILURE);
       assert.equal(await holdfast.effect(a, () => 2), 1);
     },
-    async "a job's lost commit is retried, in a new attempt if the client tracks changes"({
+    async 'saveCheckpoint is retried if its connection is lost before the commit'({
       open,
       locks,
       client,

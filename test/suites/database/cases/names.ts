@@ -50,7 +50,7 @@ export const NAME_CASES: Case[] = [
       // guard can see that `a` was released, and then it reports `a` with no mark.
       assert.equal(resource, mark === undefined ? a : b);
     },
-    async "a call that's waiting for one of its locks doesn't hold any that sort after it"({
+    async "while withLock waits for one of its locks, it doesn't hold any that sort after it"({
       holdfast,
       other,
       a,
@@ -67,7 +67,7 @@ export const NAME_CASES: Case[] = [
       await both;
       await expectSales('second', 'both');
     },
-    async 'a call that fails to get one of its locks releases all the others'({
+    async 'if withLock fails to get one of its locks, it releases all the others'({
       holdfast,
       locks,
       other,
@@ -81,7 +81,7 @@ export const NAME_CASES: Case[] = [
       );
       assert.ok((await isFree(locks, `${a}/0`)) && (await isFree(locks, `${a}/9`)));
     },
-    async "a lock that's lost while waiting for a later one is acquired again"({
+    async 'withLock reacquires a lock that it lost while waiting for the next one in its list'({
       holdfast,
       other,
       a,

@@ -9,7 +9,7 @@ import { type Case, cases, nothing, POOL_SIZE, stayInside, waitForQueue } from '
 export const POOL_CASES: Case[] = cases(
   ['async callbacks', 'transactions that keep a connection'],
   {
-    async 'a call gives up its lease if the application has exhausted the pool'({
+    async 'withLock lets another process go first if its own connection pool is exhausted'({
       holdfast,
       client,
       other,
@@ -31,7 +31,7 @@ export const POOL_CASES: Case[] = cases(
       }
       await expectSales('idle', 'busy');
     },
-    async 'callbacks can use the pool while the application keeps one of its connections'({
+    async 'callbacks can query the pool while the application holds one of its connections'({
       holdfast,
       client,
       a,

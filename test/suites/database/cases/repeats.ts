@@ -62,14 +62,16 @@ export const REPEAT_CASES: Case[] = [
       );
       assert.deepEqual(codes, ['done', 'done']);
     },
-    async 'withIdempotencyKey retries after a conflict, unless the client tracks changes'(scene) {
+    async 'withIdempotencyKey retries after a conflict, unless the ORM tracks entity changes'(
+      scene,
+    ) {
       const { codes, runs } = await collide(scene, scene.holdfast.withIdempotencyKey);
       if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
   ...cases(['jobs', 'async callbacks'], {
-    async 'withIdempotencyKey retries a lost transaction, unless the client tracks changes'({
+    async 'withIdempotencyKey retries after a lost connection, unless the ORM tracks entity changes'({
       holdfast,
       client,
       tracksChanges,

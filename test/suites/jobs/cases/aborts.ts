@@ -43,9 +43,7 @@ export const ABORT_CASES: Case[] = cases([], {
       shutdown: 'closed',
     });
   },
-  async "a handler's signal aborts with attempt-ended rather than closed once the handler has returned"({
-    holdfast,
-  }) {
+  async "a job's signal aborts with attempt-ended once its handler has returned"({ holdfast }) {
     let signal: AbortSignal | undefined;
     await holdfast
       .defineJob(JOB, (_, job) => {

@@ -20,7 +20,7 @@ function failingOnce(ran: string[]) {
 }
 
 const SKIPPING_CASES = cases([], {
-  async 'retryFailed skips a job with an ordering key, even if the newer job failed or was pruned'({
+  async "retryFailed skips a job with an ordering key, even if the key's later job failed or was pruned"({
     holdfast,
     own,
     writing,
@@ -63,7 +63,7 @@ const SKIPPING_CASES = cases([], {
     assert.deepEqual(result, { retried: 1, skipped: NOTHING_SKIPPED });
     await untilJob('a', 'completed');
   },
-  async 'retryFailed counts an atMostOnce job once, even if it has an ordering key'({
+  async 'retryFailed counts an atMostOnce job with an ordering key as skipped only once'({
     holdfast,
     untilJob,
   }) {

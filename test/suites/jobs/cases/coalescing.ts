@@ -28,7 +28,7 @@ function coalesceAfterDispatch(replica: Replica): void {
 
 export const COALESCING_CASES: Case[] = [
   ...cases([], {
-    async 'a job absorbs the identical jobs behind it, even delayed ones'({ holdfast, own }) {
+    async 'a job coalesces with identical later jobs, even delayed ones'({ holdfast, own }) {
       coalesceAfterDispatch(own);
       await holdfast
         .defineJob(JOB)
@@ -65,7 +65,7 @@ export const COALESCING_CASES: Case[] = [
       await jobs.enqueueAndWait('x', { id: '4' });
       assert.deepEqual(ran, ['0x', '2y', '3x']);
     },
-    async 'enqueueAndWait in another process gets the outcome of the job that absorbed its job'({
+    async 'enqueueAndWait for a coalesced job gets the outcome of the job that ran instead'({
       holdfast,
       own,
       open,
@@ -161,7 +161,7 @@ export const COALESCING_CASES: Case[] = [
         'b',
       );
     },
-    async "a stale worker doesn't coalesce a job that was enqueued after the new attempt started"({
+    async "a replaced worker doesn't coalesce a job that was enqueued after the takeover"({
       holdfast,
       own,
       open,

@@ -119,7 +119,10 @@ export const DELAY_CASES: Case[] = cases([], {
     await changeRow('a', { due_at: 0 });
     await untilJob('a', 'completed');
   },
-  async "enqueuing a duplicate ID doesn't change its delay or its key"({ holdfast, own }) {
+  async "enqueuing a duplicate ID doesn't change the job's delay or ordering key"({
+    holdfast,
+    own,
+  }) {
     const jobs = holdfast.defineJob(JOB);
     await jobs.enqueue(undefined, { id: 'a', delay: '1h' });
     const before = await readRow(own, 'a');
@@ -231,9 +234,7 @@ export const DELAY_CASES: Case[] = cases([], {
     assert.equal((await untilJob('10m', 'delayed')).isStalled, true);
     assert.equal((await untilJob('1h', 'delayed')).isStalled, false);
   },
-  async 'a NonRetryableError fails the job on its first attempt and releases its key'({
-    holdfast,
-  }) {
+  async 'a NonRetryableError fails the job on its first attempt'({ holdfast }) {
     class MissingUserError extends NonRetryableError {
       override name = 'MissingUserError';
     }

@@ -232,7 +232,7 @@ export const DUE_JOB_CASES: Case[] = cases([], {
     assert(pollsWhileInserting < 10, `it polled ${pollsWhileInserting} times in a second`);
   },
 
-  async 'a job is given back if its claim is only confirmed after runDueJobs has returned'({
+  async 'a job is requeued if runDueJobs returns before the database confirms its claim'({
     holdfast,
     own,
     untilJob,

@@ -158,7 +158,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       assert.match(job.failureHandlerErrorDetail!, /broken 1\nsecond line/);
     },
 
-    async 'retrying, cancelling, pruning, and the next job all wait for a pending onFailure'(
+    async "a job with a pending onFailure can't be retried, cancelled, pruned, or overtaken"(
       scene,
     ) {
       const { holdfast } = scene;
@@ -190,7 +190,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       await scene.expectRows('failed a', 'ran');
     },
 
-    async 'retrying an atMostOnce job needs force, even if a worker without that option ran onFailure'(
+    async 'retrying an atMostOnce job needs force, even if a worker without atMostOnce ran its onFailure'(
       scene,
     ) {
       await giveUpWithoutWorker(scene);
@@ -252,9 +252,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       assert.deepEqual(failures, []);
     },
 
-    async "an atMostOnce job's onFailure is told about its effect in doubt, and can be retried"(
-      scene,
-    ) {
+    async "an atMostOnce job's onFailure is told which effects are in doubt"(scene) {
       const { failures, onFailure } = recordFailures(scene);
       let [runs, calls] = [0, 0];
       const jobs = scene.holdfast.defineJob(JOB, (_, job) => job.effect(`charge/${++runs}`, fail), {

@@ -46,7 +46,7 @@ export const FENCE_CASES: Case[] = [
       await run;
       await expectRows('next');
     },
-    async "a job redoes a step if the database loses that step's commit"({ holdfast, changeRow }) {
+    async 'a job redoes work whose checkpoint the database lost'({ holdfast, changeRow }) {
       const pages: string[] = [];
       const jobs = holdfast.defineJob(
         JOB,
@@ -63,7 +63,7 @@ export const FENCE_CASES: Case[] = [
       await jobs.enqueueAndWait(undefined, { id: 'last' });
       assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
     },
-    async "saveCheckpoint doesn't mistake an unexpected commit in the same attempt for its own"({
+    async "saveCheckpoint still runs its callback if the job's commit count changed unexpectedly"({
       holdfast,
       changeRow,
       writing,
@@ -98,7 +98,7 @@ export const FENCE_CASES: Case[] = [
       });
       await assert.rejects(jobs.enqueueAndWait(undefined, { id: 'a' }), /still running/);
     },
-    async "a cancelled job saves its effect's response, but only runs store if the job is retried"({
+    async "a cancelled job doesn't run its effect's store callback until the job is retried"({
       holdfast,
       writing,
       expectRows,
@@ -115,7 +115,9 @@ export const FENCE_CASES: Case[] = [
       await holdfast.jobs.retry(JOB, 'a');
       assert.deepEqual([await jobs.enqueueAndWait(undefined, { id: 'a' }), calls], ['shipped', 1]);
     },
-    async "a cancelled job doesn't start a call or leave an effect in doubt"({ holdfast }) {
+    async "a cancelled job doesn't start an external call or leave an effect in doubt"({
+      holdfast,
+    }) {
       let calls = 0;
       const jobs = holdfast.defineJob(JOB, (_, job) =>
         holdfast.jobs.cancel(JOB, 'a').then(() => job.effect('charge', () => ++calls)),

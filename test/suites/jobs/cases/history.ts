@@ -119,7 +119,9 @@ export const HISTORY_CASES: Case[] = cases([], {
     assert.equal((await untilJob('other', 'cancelled')).payload, 'kept');
   },
 
-  async 'a job whose effect is abandoned keeps its payload, because reopening resumes it'(scene) {
+  async "a job that's cancelled by abandoning its effect keeps its payload, despite keepPayload: false"(
+    scene,
+  ) {
     const jobs = scene.holdfast.defineJob(
       JOB,
       (payload: string, job) => job.effect('charge', fail).then(() => payload),
@@ -131,10 +133,7 @@ export const HISTORY_CASES: Case[] = cases([], {
     assert.equal((await scene.untilJob('a', 'cancelled')).payload, 'secret');
   },
 
-  async 'calling updateProgress in a tight loop only causes one write, which get then returns'({
-    holdfast,
-    own,
-  }) {
+  async 'calling updateProgress in a tight loop causes just one write'({ holdfast, own }) {
     let writes = 0;
     own.intercept = async (text, send) => {
       const response = await send();
@@ -154,7 +153,7 @@ export const HISTORY_CASES: Case[] = cases([], {
     assert.deepEqual([(await jobs.get('a'))!.progress, writes], [100, 1]);
   },
 
-  async "progress is saved with each commit, and doesn't reset the retries"({
+  async "updateProgress is saved with each commit, but doesn't reset the retry count"({
     holdfast,
     untilJob,
   }) {

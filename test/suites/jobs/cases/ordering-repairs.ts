@@ -16,7 +16,9 @@ function first(handler: (job: Job<unknown>) => unknown) {
 }
 
 const DOUBT_CASES = cases([], {
-  async "a late response to an abandoned effect doesn't run its job after newer ones"(scene) {
+  async "a late response to an abandoned effect doesn't restart its cancelled job out of order"(
+    scene,
+  ) {
     const { holdfast, decide, untilJob, untilEffect } = scene;
     const call = new Stop();
     const charge = (job: Job<unknown>) => job.effect('charge', call.wait, { timeout: '2s' });
@@ -31,7 +33,7 @@ const DOUBT_CASES = cases([], {
     const after = await readRow(scene.own, 'a');
     assert.deepEqual([after.state, after.attempts], ['cancelled', attempts]);
   },
-  async 'a job that times out in the middle of a call keeps its key until the call returns'({
+  async 'a job that times out during an external call keeps its ordering key until the call returns'({
     holdfast,
     own,
     untilJob,
@@ -50,7 +52,7 @@ const DOUBT_CASES = cases([], {
     await untilJob('b', 'completed');
     assert.equal((await jobs.get('a'))!.state, 'completed');
   },
-  async 'a job keeps its key even if its handler replaces the in-doubt error'({
+  async 'an in-doubt job keeps its ordering key even if its handler throws a different error'({
     holdfast,
     own,
     decide,
@@ -63,7 +65,7 @@ const DOUBT_CASES = cases([], {
     await decide('charge', { response: 'paid' });
     await untilJob('b', 'completed');
   },
-  async 'a job keeps its key if its last crash happens in the middle of a call'({
+  async 'a job keeps its ordering key if it hits the crash limit during an external call'({
     holdfast,
     own,
     open,
@@ -83,7 +85,7 @@ const DOUBT_CASES = cases([], {
     assert.ok(await isBlocked(own, 'b'));
     call.release();
   },
-  async 'a job that snoozes on an in-doubt effect is reported, and survives a cancel by key'({
+  async 'cancelling by ordering key skips a snoozed job whose effect is in doubt'({
     holdfast,
     untilJob,
   }) {
@@ -97,7 +99,7 @@ const DOUBT_CASES = cases([], {
     const [a, b] = [(await jobs.get('a'))!, (await jobs.get('b'))!];
     assert.deepEqual([a.state, a.holdsKey, b.state], ['delayed', true, 'cancelled']);
   },
-  async "a call that throws NonRetryableError isn't repeated, even if it's idempotent"({
+  async "an effect that throws NonRetryableError isn't retried, even if it's idempotent"({
     holdfast,
     untilJob,
   }) {
@@ -154,7 +156,10 @@ const REPAIR_CASES = cases([], {
     assert.equal(await cancelling, 1);
     assert.equal((await timers.get('next'))!.state, 'cancelled');
   },
-  async "a cancel by key that's aborted halfway has an unknown outcome"({ holdfast, own }) {
+  async "cancelling by ordering key reports an unknown outcome if it's aborted halfway"({
+    holdfast,
+    own,
+  }) {
     const abort = new AbortController();
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
     void own.once(CANCEL, (send) => send().finally(() => abort.abort()));
@@ -181,7 +186,7 @@ const REPAIR_CASES = cases([], {
     await jobs.enqueueMany(keyed('ab'));
     assert.equal(await jobs.enqueueAndWait(undefined, { id: 'b' }), 'b');
   },
-  async 'in serverless mode, an aborted enqueueAndWait hands back the earlier job that it was running'({
+  async 'in serverless mode, aborting enqueueAndWait requeues the earlier job that it was running'({
     holdfast,
     open,
   }) {

@@ -38,7 +38,7 @@ function recording(ran: string[], callback: (job: Job<unknown>) => unknown = not
 }
 
 const ORDER_CASES = cases([], {
-  async 'jobs with the same key run one at a time and in order, across workers'({
+  async 'jobs with the same ordering key run one at a time and in order, across workers'({
     holdfast,
     own,
     open,
@@ -66,7 +66,7 @@ const ORDER_CASES = cases([], {
       [...'zybam'].flatMap((id) => [`start ${id}`, `end ${id}`]),
     );
   },
-  async 'a key only blocks jobs of the same type that have the same key'({ holdfast, own }) {
+  async "an ordering key doesn't block other keys or other job types"({ holdfast, own }) {
     const stop = new Stop();
     const orderingKey = `${'語'.repeat(511)}a`;
     const jobs = holdfast.defineJob(JOB, (_, job) =>
@@ -128,10 +128,7 @@ const ORDER_CASES = cases([], {
     await holdfast.defineJob(JOB, recording(ran)).enqueueAndWait(undefined, { id: 'last' });
     assert.deepEqual(ran, ['first', ...'dbeca', 'last']);
   },
-  async "a delayed job doesn't block its key until it's due, and then takes its original place"({
-    holdfast,
-    changeRow,
-  }) {
+  async "a delayed job doesn't block its ordering key until it's due"({ holdfast, changeRow }) {
     const ran: string[] = [];
     const jobs = holdfast.defineJob(
       JOB,
@@ -141,7 +138,7 @@ const ORDER_CASES = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'bac']);
   },
-  async 'jobs with equal delays run in order, even if the later one is released first'({
+  async 'jobs with equal delays run in order, even if the dispatcher queues the later one first'({
     holdfast,
     own,
     changeRow,
@@ -169,7 +166,7 @@ const ORDER_CASES = cases([], {
     }
     assert.deepEqual(ran, [...'abcd']);
   },
-  async "a job that fails passes its key on without waiting for the worker's next poll"({
+  async "a job that fails frees its ordering key without waiting for the worker's next poll"({
     holdfast,
     own,
     untilJob,
@@ -202,7 +199,7 @@ const ORDER_CASES = cases([], {
 });
 
 const HOLDER_CASES = cases([], {
-  async 'a job keeps its key while it waits for a retry'({ holdfast, own, changeRow }) {
+  async 'a job keeps its ordering key while it waits for a retry'({ holdfast, own, changeRow }) {
     const ran: string[] = [];
     const callback = recording(ran, (job) => job.id === 'a' && job.attempt === 1 && fail());
     const jobs = holdfast.defineJob(JOB, callback, { backoff: '1h' });
@@ -214,7 +211,7 @@ const HOLDER_CASES = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'c' });
     assert.deepEqual(ran, [...'aabc']);
   },
-  async "a job keeps its key through a takeover, and the replaced worker can't commit"({
+  async 'a job keeps its ordering key when another worker takes it over'({
     holdfast,
     open,
     loseWorker,
@@ -241,7 +238,7 @@ const HOLDER_CASES = cases([], {
     await assert.rejects(staleWrite!);
     await expectRows('a', 'b');
   },
-  async 'a job that is in doubt keeps its key until its effect is resolved'({
+  async 'an in-doubt job keeps its ordering key until its effect is resolved'({
     holdfast,
     own,
     decide,
@@ -260,7 +257,7 @@ const HOLDER_CASES = cases([], {
     await untilJob('c', 'completed');
     assert.deepEqual(ran, [...'aac']);
   },
-  async 'retried jobs wait for the current holder, and then take their original places'({
+  async 'retried jobs wait for their ordering key, and then run in their original order'({
     holdfast,
     own,
     untilJob,
@@ -356,7 +353,7 @@ const HOLDER_CASES = cases([], {
 });
 
 const PROGRESS_CASES = cases([], {
-  async 'cancelling a job just before or after it gets the key lets the next one run'({
+  async 'cancelling a job just before or after it gets its ordering key lets the next one run'({
     holdfast,
     own,
     untilJob,
@@ -388,7 +385,7 @@ const PROGRESS_CASES = cases([], {
     await holdfast.jobs.cancel(JOB, 'a');
     await untilJob('b', 'completed');
   },
-  async 'a job that is retried while the dispatcher finishes a round still gets its key'({
+  async "a job still gets its ordering key if it's retried while the dispatcher is checking that key"({
     holdfast,
     own,
     untilJob,
@@ -420,7 +417,7 @@ const PROGRESS_CASES = cases([], {
     await untilJob('a', 'completed');
     assert.deepEqual(claimIds, [...new Set(claimIds)]);
   },
-  async 'another worker hands out the key if a dispatcher freezes after its claim'({
+  async 'another worker hands out an ordering key if the dispatcher that claimed it freezes'({
     holdfast,
     open,
     untilJob,
@@ -436,7 +433,7 @@ const PROGRESS_CASES = cases([], {
     await grant.resume();
     assert.equal((await untilJob('a', 'completed')).attempts, 1);
   },
-  async 'a worker whose clock is behind runs a delayed job that another worker released'({
+  async 'a worker whose clock is behind runs a delayed job that another worker found to be due'({
     holdfast,
     own,
     open,
@@ -451,7 +448,7 @@ const PROGRESS_CASES = cases([], {
     behind.holdfast.defineJob(JOB, nothing);
     await untilJob('a', 'completed');
   },
-  async "with retention: 0, a finished job isn't pruned until it has passed its key on"({
+  async "with retention: 0, a finished job isn't pruned until it has freed its ordering key"({
     open,
     backdate,
     sweep,
@@ -541,7 +538,7 @@ const RUN_CASES = cases([], {
 });
 
 const CANCEL_CASES = cases([], {
-  async "cancel stops a key's running, waiting, and delayed jobs, and none of them starts"({
+  async "cancelling by ordering key stops the key's running, waiting, and delayed jobs"({
     holdfast,
     writing,
     expectRows,
@@ -567,14 +564,19 @@ const CANCEL_CASES = cases([], {
     assert.deepEqual([ran, (await jobs.get('x'))!.state], [[...'ae'], 'delayed']);
     await expectRows('e');
   },
-  async 'cancel stops a snoozed job, which frees its key'({ holdfast, untilJob }) {
+  async 'cancelling by ordering key stops a snoozed job'({ holdfast, untilJob }) {
     const jobs = holdfast.defineJob(JOB, (_, job) => job.id === 'a' && job.snooze('1h'));
     await jobs.enqueueMany(keyed('ab'));
     await untilJob('a', 'delayed');
     assert.equal(await jobs.cancel(KEY), 2);
     await jobs.enqueueAndWait(undefined, { id: 'c', ...KEY });
   },
-  async 'cancel finds a job that gets the key during the call'({ holdfast, own, open, untilJob }) {
+  async "cancelling by ordering key doesn't miss a job that gets the key at that moment"({
+    holdfast,
+    own,
+    open,
+    untilJob,
+  }) {
     const stop = new Stop();
     const jobs = holdfast.defineJob(JOB);
     await jobs.enqueueMany(keyed('ab'));
@@ -588,7 +590,7 @@ const CANCEL_CASES = cases([], {
     stop.release();
     await untilJob('a', 'cancelled');
   },
-  async 'cancel finishes while a producer keeps enqueuing, and leaves the new jobs alone'({
+  async 'cancelling by ordering key leaves jobs that are enqueued in the meantime alone'({
     holdfast,
     own,
     open,
@@ -608,7 +610,7 @@ const CANCEL_CASES = cases([], {
 });
 
 const OPEN_TRANSACTION_CASES = cases(['async callbacks'], {
-  async "an open transaction that has enqueued a job doesn't block that job's key"({
+  async "an open transaction that has enqueued a job doesn't block that job's ordering key"({
     holdfast,
     open,
   }) {

@@ -23,9 +23,7 @@ function untilAttempts({ holdfast }: Scene, count: number) {
 }
 
 export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
-  async 'a job survives a provider outage, keeps its ordering key, and is reported as stalled'(
-    scene,
-  ) {
+  async 'with idempotentFor, a job keeps retrying through a provider outage'(scene) {
     let isDown = true;
     const jobs = scene.holdfast.defineJob(
       JOB,
@@ -101,7 +99,7 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     assert.equal((await scene.untilJob('a', 'in-doubt')).effect, 'charge');
   },
 
-  async "a longer idempotentFor in a later call doesn't extend the window"({ holdfast }) {
+  async "a longer idempotentFor in a later call doesn't extend the original one"({ holdfast }) {
     const findWindowEnd = async (idempotentFor: string) => {
       await assert.rejects(holdfast.effect('charge', fail, { idempotentFor }), {
         code: 'in-doubt',
@@ -113,7 +111,7 @@ export const PAYMENT_WINDOW_CASES: Case[] = cases([], {
     assert.equal(await findWindowEnd('23h'), endMs);
   },
 
-  async 'retries, atMostOnce, and NonRetryableError stop a job from retrying for all of idempotentFor'({
+  async "retries, atMostOnce, and NonRetryableError each end a job's retries before idempotentFor runs out"({
     holdfast,
   }) {
     const decline = () => Promise.reject(new NonRetryableError('declined'));

@@ -24,7 +24,7 @@ export const PROGRESS_CASES: Case[] = cases([], {
     assert.equal(outcome, 'failed in attempt 3');
     assert.deepEqual(resumedFrom, [0, 50, 50]);
   },
-  async "a checkpoint is stored even if it isn't progress"(scene) {
+  async 'a checkpoint is stored even if it repeats an earlier one'(scene) {
     const resumedFrom: number[] = [];
     const outcome = await runToEnd(scene, async (job) => {
       resumedFrom.push(job.checkpoint);
@@ -34,7 +34,7 @@ export const PROGRESS_CASES: Case[] = cases([], {
     assert.equal(outcome, 'failed in attempt 4');
     assert.deepEqual(resumedFrom, [0, 1, 2, 1]);
   },
-  async "getting back to the checkpoint that an attempt started from isn't progress"(scene) {
+  async "returning to an attempt's starting checkpoint doesn't reset the retries"(scene) {
     await scene.holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
     // The row only remembers recent checkpoints, so simulate a job whose earlier ones have dropped
     // out.
@@ -92,14 +92,14 @@ export const PROGRESS_CASES: Case[] = cases([], {
     await ended;
     assert.deepEqual({ crashes, isStalled }, { crashes: 1, isStalled: true });
   },
-  async 'each newly completed effect gives a job its retries back, even without store'(scene) {
+  async 'completing an effect resets the retry count, even without store'(scene) {
     const outcome = await runToEnd(scene, async (job) => {
       for (const id of range(job.attempt)) await job.effect(id, nothing);
       if (job.attempt < 6) fail();
     });
     assert.equal(outcome, 'completed in attempt 6');
   },
-  async "replaying a completed effect isn't progress"(scene) {
+  async "replaying a completed effect doesn't reset the retry count"(scene) {
     const outcome = await runToEnd(scene, async (job) => {
       await job.effect('plain', nothing);
       await job.effect('stored', nothing, { payload: null, store: scene.writing('stored') });

@@ -67,7 +67,9 @@ const JOB_CASES = cases([], {
     await jobs.cancel(KEY);
     assert.equal((await jobs.enqueue(undefined, { id: 'timer', ...KEY })).created, true);
   },
-  async "reusing the ID of a job that hasn't passed its key on doesn't strand the next job"(scene) {
+  async "reusing the ID of a job that still holds its ordering key doesn't strand the next job"(
+    scene,
+  ) {
     const { holdfast, own, changeRow, untilJob } = scene;
     const web = await scene.open();
     await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
@@ -84,7 +86,7 @@ const JOB_CASES = cases([], {
     await Promise.all([deletion.resume(), enqueuing]);
     await untilJob('b', 'completed');
   },
-  async 'a queued job gets its ordering key even if it was checked before the last holder released it'(
+  async 'a queued job gets its ordering key when the completed job ahead of it releases the key late'(
     scene,
   ) {
     const { holdfast, changeRow, untilJob } = scene;
@@ -95,7 +97,7 @@ const JOB_CASES = cases([], {
     await changeRow('a', { check_at: 0 });
     await untilJob('b', 'completed');
   },
-  async "a coalesced job doesn't return the result of a later job with the absorbing job's ID"(
+  async "a coalesced job doesn't return an unrelated result if the ID of the job that ran is reused"(
     scene,
   ) {
     const [brief, { holdfast }] = [await scene.open(BRIEF), scene];

@@ -11,12 +11,7 @@ const SHORT_TTL = { ttl: '2s' };
 const POLL = /"table":"schedules","where":\{"namespace"/;
 
 export const REDEFINITION_CASES: Case[] = cases([], {
-  async "adding cron fails a type's pending jobs, and retrying them after a rollback keeps their order"({
-    holdfast,
-    own,
-    open,
-    untilJob,
-  }) {
+  async 'adding cron to a job type fails its pending jobs'({ holdfast, own, open, untilJob }) {
     await holdfast
       .defineJob(JOB)
       .enqueueMany([{ id: 'plain' }, ...keyed('ba'), { id: 'later', delay: '1h' }]);
@@ -61,7 +56,9 @@ export const REDEFINITION_CASES: Case[] = cases([], {
     await scene.untilJob('a', 'completed');
     assert.equal((await jobs.get(id))!.attempts, 0);
   },
-  async "adding cron doesn't free the key of a job whose call went unanswered"(scene) {
+  async "adding cron to a job type doesn't free the ordering key of a job whose effect is in doubt"(
+    scene,
+  ) {
     const { holdfast, untilJob } = scene;
     const charge = (_: undefined, job: Job<unknown>) =>
       job.effect('charge', fail, { idempotentFor: '23h' });

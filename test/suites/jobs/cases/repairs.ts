@@ -21,7 +21,7 @@ async function readDaysLeft(
 }
 
 export const REPAIR_CASES: Case[] = cases([], {
-  async 'an in-doubt effect blocks only its own job, and each approved retry allows one more call'({
+  async 'resolving an in-doubt effect with call-again allows exactly one more call'({
     holdfast,
     decide,
     untilJob,
@@ -86,7 +86,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await changeRow('a', { due_at: 0 });
     await untilJob('a', 'completed');
   },
-  async 'an operator can correct a mistyped response until store succeeds, and the old one is retained'({
+  async "an operator can correct a mistyped response until the effect's store callback succeeds"({
     holdfast,
     decide,
     untilJob,
@@ -113,7 +113,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     );
     await fails(decide('a', { response: { id: 'ch_2' } }), 'conflict');
   },
-  async "an operator's response completes an effect without store, but can't replace a real response"({
+  async "an operator can't replace a response that the external API really returned"({
     holdfast,
     decide,
   }) {
@@ -197,7 +197,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', 'call-again');
     await untilJob('a', 'completed');
   },
-  async 'a job resumes if its abandoned effect is reopened just before the job would be cancelled'({
+  async 'a job resumes if its effect is abandoned and then reopened before the job is cancelled'({
     holdfast,
     decide,
     untilJob,
@@ -233,7 +233,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('login', { response: 1 });
     await untilBoth('completed');
   },
-  async "a delayed duplicate of a cancel or pause doesn't undo a later retry or resume"({
+  async "a delayed duplicate of a cancel or pause request doesn't undo a later retry or resume"({
     holdfast,
     own,
   }) {
@@ -278,9 +278,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       assert.equal(await pay(id), 'paid');
     }
   },
-  async 'a worker prunes expired rows automatically, but keeps a failed job and its effects'(
-    scene,
-  ) {
+  async 'automatic pruning keeps a failed job and its effects'(scene) {
     const { holdfast, tables } = await scene.open({ retention: '1s' });
     let calls = 0;
     const handler = (_: undefined, job: Job<unknown>) =>
@@ -308,7 +306,7 @@ export const REPAIR_CASES: Case[] = cases([], {
     await jobs.enqueueAndWait(undefined, { id: 'failed' });
     assert.equal(calls, 2);
   },
-  async 'an effect keeps its retention, whichever process resolves, finishes, or reuses it'(scene) {
+  async 'an effect keeps its retention period when a process with a shorter one updates it'(scene) {
     const { holdfast, open, decide, untilEffect } = scene;
     const app = (await open({ retention: '400d' })).holdfast;
     for (const id of ['responded', 'reopened'])
@@ -341,7 +339,9 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const id of ['responded', 'reopened', 'acknowledged', 'stored', 'reused'])
       assert.deepEqual([id, await readDaysLeft(scene, 'effects', id)], [id, 400]);
   },
-  async 'a job keeps its retention, whichever process cancels or finishes it'(scene) {
+  async 'a job keeps its retention period when a process with a shorter one cancels or finishes it'(
+    scene,
+  ) {
     const { holdfast, open, changeRow, untilJob } = scene;
     const [long, short] = [await open({ retention: '400d' }), await open({ retention: '2d' })];
     await long.holdfast.defineJob(JOB).enqueueMany(jobsFor(['cancelled', 'failed', 'completed']));
@@ -409,7 +409,7 @@ export const REPAIR_CASES: Case[] = cases([], {
       await Promise.all(changing);
     }
   },
-  async 'only effects.get shows the full error of an in-doubt effect, and only until it completes'({
+  async "an in-doubt effect's full error appears in effects.get, but not in lists or logs"({
     holdfast,
     own,
     decide,

@@ -35,7 +35,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
       .enqueueAndWait(undefined, { id: 'a' });
     await expectRows('old 0', 'new 1');
   },
-  async 'on shutdown, enqueueAndWait waits for the in-flight effect to be saved, and no new one starts'({
+  async 'on shutdown, enqueueAndWait rejects only after the running effect has been saved'({
     holdfast,
     open,
     locks,
@@ -91,7 +91,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await old.holdfast.close({ drain: '1h' });
     assert.equal((await holdfast.jobs.get(JOB, 'a'))!.state, 'waiting');
   },
-  async "other calls during a drain don't fail a job with atMostOnce"({ holdfast, open }) {
+  async 'a drain lets an atMostOnce job keep calling Holdfast'({ holdfast, open }) {
     const [old, other, stop] = [await open(), await open(), new Stop()];
     holdfast.defineJob('email', () => 'sent');
     const jobs = old.holdfast.defineJob(JOB, stop.wait, { atMostOnce: true });
@@ -124,7 +124,7 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await jobs.stop({ drain: '1h' });
     await untilJob('a', 'waiting');
   },
-  async 'close lets a slow call save its response'({ holdfast, open }) {
+  async 'close lets a slow effect save its response'({ holdfast, open }) {
     const [old, stop] = [await open(), new Stop()];
     old.holdfast.effect('a', stop.wait).catch(nothing);
     await stop.reached;

@@ -8,7 +8,7 @@ const STALLED_AFTER_MS = 15 * 60_000;
 
 export const STALL_CASES: Case[] = [
   ...cases([], {
-    async 'a stall is measured across attempts, until a commit or a manual retry'({
+    async 'a stalled job stays stalled across attempts, until it commits or is restarted'({
       holdfast,
       own,
       changeRow,
@@ -73,7 +73,7 @@ export const STALL_CASES: Case[] = [
       assert.deepEqual(await list(true), ['backing off true']);
       assert.equal((await holdfast.jobs.overview()).names[0]!.stalled, 1);
     },
-    async "a job that was taken but hasn't started at a shutdown is given back, even with atMostOnce"({
+    async "a shutdown requeues a job that was claimed but hasn't started, even with atMostOnce"({
       holdfast,
       open,
     }) {
@@ -88,7 +88,7 @@ export const STALL_CASES: Case[] = [
       const { items } = await holdfast.jobs.list({ state: 'waiting' });
       assert.deepEqual([runs, items.map(({ attempts }) => attempts)], [1, [0, 0]]);
     },
-    async 'holdfast.effect inside a handler logs one warning, and its errors simply fail the job'({
+    async 'calling holdfast.effect instead of job.effect in a handler logs one warning'({
       holdfast,
       own,
       decide,
@@ -101,7 +101,7 @@ export const STALL_CASES: Case[] = [
     },
   }),
   ...cases(['conflicts between transactions'], {
-    async 'a job that keeps losing conflicts fails once it has gone a minute without a commit'({
+    async 'a job fails if transaction conflicts keep it from committing for a minute'({
       open,
       own,
       server,

@@ -13,10 +13,7 @@ function throwHostile(id: string): never {
 }
 
 export const THROWN_VALUE_CASES: Case[] = cases([], {
-  async 'a job fails normally, whatever its handler or its transaction throws'({
-    holdfast,
-    untilJob,
-  }) {
+  async 'a job that throws an unprintable value is marked as failed'({ holdfast, untilJob }) {
     const jobs = holdfast.defineJob(
       JOB,
       (id: string, job) =>
@@ -30,7 +27,7 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
     await jobs.enqueueMany(dues);
     for (const { id } of dues) assert.equal((await untilJob(id, 'failed')).attempts, 1);
   },
-  async 'a scheduled run fails normally, whatever it throws'({ holdfast }) {
+  async 'a run that throws an unprintable value is marked as failed'({ holdfast }) {
     let current = '';
     const yearly = holdfast.schedule(
       'yearly',
@@ -41,7 +38,7 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
     for (current of IDS)
       await fails(yearly.triggerAndWait({ extra: true }), 'job-failed', 'unknown');
   },
-  async 'an effect is in doubt, whatever its call throws'({ holdfast, untilEffect }) {
+  async 'an effect that throws an unprintable value is in doubt'({ holdfast, untilEffect }) {
     for (const id of IDS) {
       await fails(
         holdfast.effect(id, () => throwHostile(id)),

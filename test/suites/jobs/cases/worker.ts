@@ -41,7 +41,7 @@ export const WORKER_CASES: Case[] = [
       healFirst();
       assert.equal((await untilJob('a', 'completed')).crashes, 0);
     },
-    async 'a job that keeps crashing its workers fails with its last error, and other jobs complete'({
+    async 'a job that keeps crashing its workers fails with its last error'({
       holdfast,
       open,
       loseWorker,
@@ -93,7 +93,7 @@ export const WORKER_CASES: Case[] = [
         'completed',
       );
     },
-    async "a crash doesn't use up a retry, but an atMostOnce job doesn't get a second attempt"({
+    async 'a job is run again after its worker crashes, unless it has atMostOnce'({
       holdfast,
       open,
       loseWorker,
@@ -122,10 +122,7 @@ export const WORKER_CASES: Case[] = [
       await holdfast.jobs.retry(JOB, 'once', { force: true });
       await untilJob('once', 'completed');
     },
-    async 'each failed attempt is logged as an error, and a new checkpoint resets the retry count'({
-      holdfast,
-      own,
-    }) {
+    async "a new checkpoint resets a job's retry count"({ holdfast, own }) {
       const jobs = holdfast.defineJob(
         JOB,
         (_, job) => job.saveCheckpoint(Math.min(job.attempt, 3)).then(fail),
@@ -180,7 +177,7 @@ export const WORKER_CASES: Case[] = [
       await until('all jobs', () => ran.length >= 90);
       assert.deepEqual([ran.sort(), most], [range(90), 3]);
     },
-    async "an old release doesn't restore its cron pattern while the new release is still running"({
+    async "a replica with old code doesn't restore its cron pattern while a newer replica is running"({
       own,
       open,
     }) {
@@ -226,7 +223,7 @@ export const WORKER_CASES: Case[] = [
       );
       assert.equal((await untilJob('a', 'completed')).result, 'calling');
     },
-    async "after a blocking step, a checkpoint's transaction waits for other handlers that are ready to run"({
+    async 'after the event loop was blocked, saveCheckpoint lets other handlers run before it opens a transaction'({
       holdfast,
       own,
       untilJob,
@@ -253,9 +250,7 @@ export const WORKER_CASES: Case[] = [
       assert.deepEqual((await untilJob('b', 'completed')).result, { transactions: 0 });
       await untilJob('a', 'completed');
     },
-    async "after a slow commit, the handler's next step waits for the lease to be renewed"({
-      open,
-    }) {
+    async "a slow saveCheckpoint renews the worker's lease before it returns"({ open }) {
       const replica = await open(LONG);
       let renewals = 0;
       replica.intercept = (text, send) =>
@@ -267,7 +262,7 @@ export const WORKER_CASES: Case[] = [
       const jobs = replica.holdfast.defineJob(JOB, handler, { initialCheckpoint: 0 });
       assert.notEqual(await jobs.enqueueAndWait(undefined), 0);
     },
-    async "an error just after an outage has expired the lease doesn't count against the job"({
+    async "a handler's error doesn't use up a retry if the worker's lease has just expired"({
       open,
       untilJob,
     }) {
@@ -330,7 +325,7 @@ export const WORKER_CASES: Case[] = [
     },
   }),
   ...cases(['async callbacks'], {
-    async "a job with atMostOnce doesn't rerun the callback after a lost commit"({
+    async "an atMostOnce job doesn't retry saveCheckpoint if its connection is lost before the commit"({
       holdfast,
       own,
       namespace,
