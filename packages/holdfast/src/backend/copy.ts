@@ -37,8 +37,8 @@ export interface Copied {
 }
 
 /**
- * Matches records that expire with their session: rejected writes, failing leaders, summaries,
- * farewells, and HTTP lock requests. They're skipped because the copies would never expire.
+ * Matches the keys of records that expire with their session, such as reports of rejected writes.
+ * We don't copy those records, because the copies would never expire.
  */
 const EPHEMERAL = /\.holdfast\/(rejected|failing-leader|summary|farewell|http)\//;
 const SESSION: SessionRequest = {
@@ -47,11 +47,11 @@ const SESSION: SessionRequest = {
   by: { holder: 'holdfast store copy', host: '', pid: 0 },
   namespace: '',
 };
-/** A copied session must live at least long enough to send its lock request. */
+/** The minimum TTL for a holder that we recreate, so it can't expire before it gets its lock. */
 const TTL_MS_MIN = 5_000;
 /**
- * Added to the token that we suggest advancing to. A directory advances its tokens to match the
- * clock every time it's opened, so this margin gives the user an hour to retry.
+ * When an error tells the user to advance the target's tokens, it adds this margin to the number. A
+ * directory's tokens keep rising with the clock, so the margin keeps that number valid for an hour.
  */
 const ADVICE_MARGIN = 3_600_000 * TOKENS_PER_MS;
 
@@ -93,7 +93,7 @@ async function isEmpty(backend: Backend): Promise<boolean> {
  * target or mix the source's records with unrelated ones.
  */
 async function canResume(from: Backend, to: Backend, wanted: Status): Promise<boolean> {
-  // Raising the target's tokens ends all of its sessions.
+  // If the target's tokens have to be advanced, it loses its locks, so check for unrelated ones.
   if (!continues(await to.status(), wanted)) {
     for await (const page of readPages((query) => to.queues(query), '', LIMITS.items)) {
       const { items } = await from.queues({ exactly: page.map(({ name }) => name) });
@@ -153,7 +153,7 @@ async function copyRecords(from: Backend, to: Backend): Promise<number> {
 async function* persistentRecords(backend: Backend): AsyncGenerator<StoredRecord> {
   for await (const page of readPages((query) => backend.records(query), '')) {
     for (const record of page) {
-      // Other etcd clients may have stored binary values.
+      // Reject binary values, which other etcd clients may have stored.
       if (backend.properties.name === 'etcd' && /[\0\ufffd]/.test(record.value)) {
         throw invalidArgument(
           `The value of ${JSON.stringify(record.key)} isn't valid text, so it can't be copied. To copy all of etcd's keys, use etcdctl snapshot save.`,

@@ -87,7 +87,7 @@ function guessUrl(address: string): string | undefined {
  * Returns the URL scheme, or `file` for a path. Throws `invalid-argument` for an invalid target.
  */
 export function schemeOf(target: BackendTarget): string {
-  // A single letter is a Windows drive.
+  // A scheme needs at least two characters, so that a Windows drive such as `C:` counts as a path.
   return /^([a-z][a-z0-9+.-]+):/i.exec(urlOf(target))?.[1]?.toLowerCase() ?? 'file';
 }
 

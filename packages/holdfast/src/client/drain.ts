@@ -6,9 +6,7 @@ import { HoldfastError } from '../model/errors.ts';
 export class Drain {
   /** The client resolves this when the `close` or `drain` call that started the drain finishes. */
   readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
-  /**
-   * The client runs these when it closes, and briefly waits for them before releasing its locks.
-   */
+  /** Functions that hand off running jobs. `close` briefly awaits them before releasing locks. */
   readonly handovers = new Set<() => unknown>();
   readonly #begun = new AbortController();
   readonly #idle = Promise.withResolvers<void>();

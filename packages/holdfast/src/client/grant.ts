@@ -295,8 +295,8 @@ export class Grant implements AsyncDisposable {
    */
   releaseAfterCallback(signal: AbortSignal | undefined): Promise<void> | undefined {
     const { backgroundReleases, isServerless } = this.context;
-    // The release only stays ahead of the caller's next lock request if it joins the session's
-    // batch synchronously.
+    // Only release in the background if the release can be queued synchronously. Otherwise, the
+    // caller's next lock request could overtake it.
     const isImmediate = !this.#releasing && !this.certification && !this.#init.beforeRelease;
     if (isImmediate && backgroundReleases?.accepts(this.lockRequest)) {
       this.#releasing = backgroundReleases.add(this.lockRequest, this.#release());

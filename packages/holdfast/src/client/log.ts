@@ -19,7 +19,7 @@ export type LevelLogger = Readonly<
  */
 export const LONG_WAIT_MS = 2_000;
 
-/** Shared by all clients, because a program may open one for each task. */
+/** Whether any client has warned about a long wait. A program may open a client for each task. */
 let hasWarned = false;
 
 /**

@@ -21,7 +21,7 @@ export type OnWait = (report: WaitReport) => void;
 
 interface Wait {
   readonly name: string;
-  /** Only election candidates wait with a value, and long waits are normal for them. */
+  /** Set for an election candidate, whose long waits are normal. */
   readonly value?: string | undefined;
   readonly onWait?: OnWait | undefined;
   readonly untilMs?: number | undefined;
@@ -34,7 +34,7 @@ const REPORT_EVERY_MS = 1_000;
  * grant whose notification was lost.
  */
 const LAST_LOOK_MS = 500;
-/** Two tasks in one process may be deadlocked, or a task may be waiting for itself. */
+/** Added to the log message if the lock's holder is in this process, which may be a deadlock. */
 const SAME_PROCESS_HINT =
   " The holder is another task in this same process, so check that it isn't waiting for this call. If the holder has lost its session, this wait will resolve automatically.";
 const NO_HOLDER_HINT =

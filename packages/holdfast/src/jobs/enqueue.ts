@@ -51,7 +51,7 @@ export interface JobType {
   readonly stored: JobChange;
 }
 
-/** What the steps of one call share. */
+/** The state of one enqueue call. */
 interface Insertion {
   readonly tables: Tables;
   readonly duplicates: Duplicates;
@@ -279,7 +279,7 @@ function* stamp(tables: Tables, rows: readonly NewJob[]): Steps<readonly NewJob[
   return rows.map(({ delayMs, ...row }) => ({
     ...row,
     ...(row.ordering_hash && { ticket: ticket as number }),
-    // The database's time was rounded down.
+    // Add 1 ms because the database's time was rounded down, and the job must not run early.
     ...(delayMs && { due_at: tables.toCalendar((databaseMs as number) + 1) + delayMs }),
   }));
 }

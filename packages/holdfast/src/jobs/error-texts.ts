@@ -46,7 +46,7 @@ export function describeFailure(error: unknown): Pick<JobRow, 'error' | 'error_d
 function summarize(chain: readonly unknown[]): string {
   const [error] = chain;
   const message = readPart(error, 'message');
-  // These two explain what to do, and never quote a query.
+  // It's safe to show these errors' messages, which explain what to do and never quote a query.
   const isSafe = HoldfastError.is(error, 'in-doubt', 'deadline-exceeded');
   if (message && isSafe) return message;
   const isFromDatabase = chain.some((one) => DATABASE_PROPERTIES.some((name) => has(one, name)));

@@ -53,8 +53,8 @@ export async function runWithIdempotencyKey<T>(
     hasCallbackReturned = true;
     const isSlow = tables.now() - startedAtMs > RETENTION_USED_MAX * host.retentionMs;
     if (result === null && !isSlow) return [];
-    // An update would search for the row, which causes serialization conflicts with transactions
-    // for other keys.
+    // Use an upsert. An update would search for the row, which causes serialization conflicts with
+    // transactions for other keys.
     const expires_at = tables.now() + host.retentionMs;
     return [put('idempotency_keys', { ...row, result, expires_at })];
   };
@@ -69,7 +69,7 @@ export async function runWithIdempotencyKey<T>(
       throw hasCallbackReturned ? withOutcome(error, 'unknown') : error;
     });
     if (known && (hasCallbackReturned || !tables.hasExpired(known, startedAtMs))) {
-      // Another caller's row may have replaced ours.
+      // Check that the row is ours, because ours may have expired and been replaced.
       const isOwn = known.result === result && known.payload_hash === payload_hash;
       if (mayHaveCommitted && !isOwn) ensureNotExpired();
       ensureSamePayload(known, row);

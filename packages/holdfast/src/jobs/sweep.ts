@@ -48,7 +48,7 @@ export class Sweeper {
         }
       }
     } catch {
-      // The rows stay until the next sweep.
+      // Ignore the error, because the next sweep deletes the remaining rows.
     }
     this.#dueAtMs =
       host.clock.now() + Math.min(SWEEP_EVERY_MS, Math.max(host.retentionMs, SWEEP_EVERY_MS_MIN));
@@ -97,7 +97,7 @@ export class Sweeper {
     const jobs = await findJobs(tables, effects, {});
     const needed = effects.filter((_, at) => isNeededBy(jobs[at])).map(({ key }) => key);
     const unused = effects.filter((_, at) => !isNeededBy(jobs[at])).map(({ key }) => key);
-    // These effects have already outlived their retention, so this only decides when to check them again.
+    // Keep the effects that a job still needs. Their new expiry time only decides when we check them again.
     const set = { expires_at: tables.now() + tables.host.retentionMs + SWEEP_EVERY_MS_MIN };
     if (needed.length > 0)
       await tables.send([update('effects', { where: { key: needed, expires_at }, set })]);

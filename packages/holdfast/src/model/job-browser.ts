@@ -17,7 +17,7 @@ import type {
 export const JOB_COUNT_MAX = 10_000;
 
 export interface JobSelection extends JobFilter, DatabaseWaitOptions {
-  /** Requires `name`. */
+  /** Selects the jobs with this ordering key. Requires `name`. */
   readonly orderingKey?: string | undefined;
 }
 

@@ -41,7 +41,7 @@ export function tokenByClock(wallMs: number): number {
  */
 export function tokenAfterLoss(known: number, wallMs: number): number {
   const byClock = tokenByClock(wallMs);
-  // The known token may have come from a clock that was ahead. In that case, adding the time of day
-  // keeps two restores on the same day in order.
+  // If `known` is ahead of the clock, skip well past it. Adding the time of day gives the later of
+  // two restores on the same day the higher tokens.
   return byClock > known ? byClock : known + RESTORE_GAP + (Math.max(byClock, 0) % TOKENS_PER_DAY);
 }

@@ -40,7 +40,7 @@ export const UPGRADE_MS_MAX = 30_000;
 export const BUSY_ADVICE =
   'its tables are locked by long-running transactions or another upgrade. Nothing was changed. Look for those transactions in pg_stat_activity, and then try again.';
 
-/** The line that marks a step as breaking. It lists the routines that older processes must no longer run. */
+/** Matches a migration's `Breaking:` line, which lists the routines that older processes must no longer run. */
 const BREAKING = /^-- Breaking:(.*)$/m;
 
 /** Joins the files that share a number, such as `001a-tables.sql` and `001b-tokens.sql`, into one step. They must be sorted by name. */

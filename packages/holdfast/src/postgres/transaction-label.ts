@@ -24,7 +24,7 @@ const HASH_BYTES = 64;
 
 export class TransactionLabel {
   readonly #nonce: number;
-  /** Always fills whole pieces, so that adding names doesn't change the earlier keys. */
+  /** The label, padded to whole six-byte pieces so that adding names keeps the earlier keys. */
   #text = '';
 
   constructor(random: Random) {
@@ -73,7 +73,7 @@ function toKey(position: number, data: number): number[] {
   return [(TAG << 22) | (position << 16) | (data / 2 ** 32), data | 0];
 }
 
-/** Leaves room for the names. It cuts out the middle, because replicas usually differ at the end. */
+/** Shortens a holder's name by cutting out the middle, because replicas usually differ at the end. */
 function shortenHolder(holder: string): string {
   if (Buffer.byteLength(holder) <= HOLDER_BYTES_MAX) return holder;
   const characters = [...holder];

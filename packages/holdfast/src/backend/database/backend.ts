@@ -90,8 +90,8 @@ export class DatabaseBackend implements Backend {
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
     const { response } = await this.#call('queues', query, signal);
-    // A waiting call reads the holders just before its `waitTimeout` expires. If a notification was
-    // lost, that call may hold the lock without knowing it, so wake each holder's stream.
+    // A waiter sends this query just before its `waitTimeout` expires. If a notification was lost,
+    // it may already hold the lock without knowing it, so make each holder check for notices.
     if ('exactly' in query && query.needsWaiters === false)
       for (const { holders } of response.items)
         for (const { session } of holders) this.#tell(session, 'due');
@@ -147,8 +147,8 @@ export class DatabaseBackend implements Backend {
   ): Promise<Reply<Calls[T][1]>> {
     const reply = this.#database.call(type, request, { signal, limitMs: CALL_MS_MAX });
     if (signal) return reply;
-    // The client always passes a signal, so this caller is using the backend directly. Keep its
-    // process alive until the response arrives.
+    // `LockClient` always passes a signal and keeps the process alive itself. A call without a
+    // signal uses the backend directly, so keep the process alive until the response arrives.
     refProcess();
     return reply.finally(unrefProcess);
   }

@@ -11,8 +11,8 @@ const PATIENCE_MS = 250;
 /** Backoff after a failure, so a server that's out of connections doesn't get a login per poll. */
 const RETRY_MS = 2_000;
 /**
- * How often to read even when notifications are working. A notification can get lost, and `dueMs`
- * doesn't account for a session that's still being opened.
+ * How often a stream polls even when notifications are working. A notification can get lost, and
+ * the database's next expiry time (`dueMs`) leaves out sessions that are still being opened.
  */
 export const RECHECK_MS = 5_000;
 const POLL_MS_MAX = 250;
@@ -57,7 +57,7 @@ export class Listener {
 
   #start(promise: Promise<unknown>): void {
     const { clock, subscriptions } = this.database;
-    // A retry starts out as `late`, so that reads don't wait for it.
+    // When reconnecting after a failure, start in the `late` state so that reads don't wait.
     const listening: Listening = { promise, state: this.isDown ? 'late' : 'starting' };
     this.#listening = listening;
     const settled = promise.then(

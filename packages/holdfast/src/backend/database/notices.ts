@@ -13,7 +13,7 @@ import { type LockRequestChanges, Subscription } from './subscriptions.ts';
  * this time never needs a listening connection.
  */
 const START_MS = 100;
-/** Roughly how long one lock handoff takes. */
+/** A waiter's polling interval grows by this much (about one handoff) per request ahead of it. */
 const POLL_MS_PER_WAITER = 4;
 /**
  * Minimum polling interval while listening. Waiters still have to poll, because a connection can

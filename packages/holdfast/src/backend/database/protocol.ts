@@ -33,7 +33,7 @@ export interface Calls {
   queues: [Query, Page<Queue>];
   records: [Query, Page<StoredRecord>];
   follow: [Address & { channel: string }, true];
-  /** `firstWaiter` is a token, included so the response changes when a request starts waiting. */
+  /** Includes the first waiter's token, so the response changes when someone starts waiting. */
   holders: [{ name: string }, { holders: LockRequest[]; firstWaiter: number | null }];
   changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];

@@ -57,14 +57,14 @@ export class DirectoryBackend implements Backend {
   readonly #renewals = new Map<SessionId, number>();
   #member: Membership | undefined;
   #joining: Promise<Membership> | undefined;
-  /** Settles when the previous membership has closed its files. */
+  /** Settles when this process has finished leaving its previous role as owner or guest. */
   #leaving: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
   #presence: Presence | undefined;
   #storeId: string | undefined;
   /**
-   * True once the directory contains a different store. Rejoining could then take that store over
-   * from the processes that are using it.
+   * True if the store was deleted and recreated. This process must not rejoin then, because it
+   * could take the new store over from the processes that are using it.
    */
   #isStoreReplaced = false;
 
@@ -234,8 +234,8 @@ export class DirectoryBackend implements Backend {
   }
 
   /**
-   * Drops the current membership, so that the next call rejoins. An unresponsive owner is replaced
-   * right away instead, because it might have recovered by the next call.
+   * Gives up this process's role as owner or guest, so that the next call rejoins. If the owner was
+   * unresponsive, this rejoins right away to replace it, because it might recover by the next call.
    */
   #leave(): void {
     const member = this.#member;

@@ -31,7 +31,6 @@ export interface HeartbeatOptions {
    * timeout as a stopped process, with no extension.
    */
   readonly isUrgent?: () => boolean;
-  /** Sends a request. */
   ask(): Promise<unknown>;
   /** Called once, when a request is rejected or times out. */
   failed(reason: 'rejected' | 'unresponsive'): void;

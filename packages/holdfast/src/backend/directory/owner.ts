@@ -139,7 +139,7 @@ class OwnerBackend extends LocalBackend {
       this.#store.ensureOwned();
       return await endOrphanedSessions(path, this.#store.openers, (id) => this.end(id));
     } catch {
-      // The next sweep or the next owner tries again.
+      // Ignore the error, because the next sweep or the next owner tries again.
       return 0;
     }
   }

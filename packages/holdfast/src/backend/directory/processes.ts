@@ -33,7 +33,7 @@ const KERNEL_THREAD = 0x00200000;
 
 /** Lets the directory's owner see that this process is alive. */
 export interface Presence {
-  /** See `mayHaveChildren`. */
+  /** This process's socket name, PID namespace, start time, and ancestors. */
   readonly identity: string;
   close(): Promise<void>;
 }
@@ -45,7 +45,7 @@ export async function announceProcess(path: string): Promise<Presence> {
   return {
     identity: await describeProcess(socket),
     close() {
-      // Remove our name, because children inherit the variable and its length is limited.
+      // Remove our socket's name from the environment variable, whose length is limited.
       const names = (process.env[VARIABLE] ?? '').split(' ');
       process.env[VARIABLE] = names.filter((one) => one !== name).join(' ');
       return socket.close();
@@ -62,8 +62,8 @@ export async function endOrphanedSessions(
   openers: ReadonlyMap<SessionId, string>,
   end: (session: SessionId) => Promise<void>,
 ): Promise<number> {
-  // Check both sources, because some systems keep sockets outside the directory, and some processes
-  // don't have a session.
+  // Look for sockets in both the sessions and the directory. Some systems keep sockets outside the
+  // directory, and some processes don't have a session.
   const found = new Set([...Array.from(openers.values(), socketOf), ...(await readdir(path))]);
   const names = [...found].filter((name) => SOCKET.test(name));
   const ended: string[] = [];

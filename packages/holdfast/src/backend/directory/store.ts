@@ -21,7 +21,7 @@ import { Rows, readCounters } from './rows.ts';
 
 /** Disk space for larger requests is only reserved on demand, which keeps small stores small. */
 export const USUAL_REQUEST_BYTES: number = 2 ** 15;
-/** Per-row overhead added to a request's size. The file store reserves three times the total. */
+/** The overhead per row that we add to a request's size when reserving disk space for it. */
 const ROW_BYTES = 128;
 
 interface Step {
@@ -38,7 +38,7 @@ export class DurableStore extends Rows implements LocalStore {
   readonly #settings: DirectorySettings;
   readonly #failed = new AbortController();
   readonly #waiting = new Set<Step>();
-  /** Sessions that may have a countdown saved on disk. */
+  /** The sessions whose remaining TTL may be saved on disk. */
   readonly #counted = new Map<SessionId, { readonly row: SessionRow; readonly leftMs: number }>();
 
   constructor(files: FileStore, table: Table, settings: DirectorySettings) {

@@ -222,7 +222,7 @@ export class LocalBackend implements Backend {
     if (this.#isClosed) return;
     this.#countdowns.get(session)?.cancel();
     const untilMs = this.#clock.now() + leftMs;
-    // The error can be ignored here, because a failed store reports it to its other callers.
+    // If ending the session fails, ignore it, because a failed store also fails its other calls.
     const cancel = this.#clock.wakeAt(untilMs, () => void this.end(session).catch(() => {}), true);
     this.#countdowns.set(session, { ttlMs, untilMs, cancel });
   }

@@ -347,8 +347,8 @@ export class Machine {
   }
 
   /**
-   * Like `#find`, but ignores holders from older epochs, which may have been replaced in the data
-   * that was lost.
+   * Like `#find`, but ignores holders from before a data loss, because the lost data may have given
+   * their lock to someone else.
    */
   #findLive(hold: Hold): Place | undefined {
     const place = this.#find(hold);

@@ -42,7 +42,7 @@ export class OwnSession {
 
   constructor({ ttlMs }: SessionRequest) {
     this.ttlMs = ttlMs;
-    // The client retries after a quarter of the TTL, so the first attempt must stop waiting sooner.
+    // Stop waiting for a PostgreSQL lock before the client retries, at a quarter of the TTL.
     this.#lockMs = Math.ceil(Math.min(LOCK_MS_MAX, ttlMs / 5));
   }
 

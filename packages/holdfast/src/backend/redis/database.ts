@@ -185,8 +185,8 @@ export class RedisDatabase implements Database {
       if (typeof reply.response === 'number')
         return toShortReply(request as Batch, reply.response) as Reply<T>;
       if (reply.response === null) throw sessionEnded((request as { session: SessionId }).session);
-      // The script ran out of budget before promoting all waiters. They have no way of knowing
-      // that, so it's up to this client to trigger the next call.
+      // The script hit its per-call limit before it had granted locks to all eligible waiters.
+      // Those waiters don't know that, so this client calls the script again to finish the job.
       if (type === 'apply' && reply.dueMs === 0) this.#send('status', {}).catch(() => {});
       return reply;
     }

@@ -18,7 +18,6 @@ export interface Link {
 export interface LinkRequest {
   /** In a cluster, this key determines which node to connect to. */
   readonly key: string;
-  /** Aborts the attempt. */
   readonly signal: AbortSignal;
   /** Called when the link breaks or its server is no longer the primary. */
   onEnd(error: unknown): void;

@@ -3,7 +3,7 @@
  */
 
 export interface Names {
-  /** The hash and the sorted set. A shared hash tag keeps them in the same cluster slot. */
+  /** The backend's two keys, a hash and a sorted set. A hash tag keeps them in one cluster slot. */
   readonly keys: readonly [string, string];
   /** The prefix for each process's notification channel. */
   readonly channelPrefix: string;

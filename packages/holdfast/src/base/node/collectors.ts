@@ -26,7 +26,7 @@ export function collectors(
       const collect = (): void => {
         const reading = read() ?? [];
         metric.reset();
-        // Otherwise, an unlabeled metric would report 0 when its value is unknown.
+        // Remove the default series, or an unlabeled metric with an unknown value would report 0.
         metric.remove({});
         if (typeof reading === 'number') metric.inc(reading);
         else for (const [labels, value] of reading) metric.inc(labels, value);

@@ -46,8 +46,8 @@ export async function listenIn(
     try {
       return await listenOnce(directory, name, isGroupShared);
     } catch (error) {
-      // Between `bind` and `listen`, our socket looks like a dead process's, so another process may
-      // have cleaned it up.
+      // Retry if our socket file is gone. Between `bind` and `listen`, it looks like a dead
+      // process's socket, so another process may have deleted it.
       const { code } = error as NodeJS.ErrnoException;
       if (code !== 'ENOENT' || attempt === LISTEN_ATTEMPTS) throw error;
     }
@@ -98,7 +98,7 @@ async function listenOnce(
           try {
             removeSocket(directory, name);
           } catch {
-            // The socket is already dead, and the next process will remove the file.
+            // It's safe to leave the socket file behind, because the next process removes it.
           }
           resolve();
         });
@@ -178,7 +178,7 @@ export async function removeDeadSocket(path: string): Promise<void> {
 export function removeSocket(directory: string, name: string): void {
   const address = socketAddress(directory, name);
   try {
-    // A named pipe has no file, but there may be an empty placeholder.
+    // On Windows, the socket is a named pipe, so there's at most a placeholder file to remove.
     rmSync(process.platform === 'win32' ? join(directory, name) : address.path, { force: true });
   } finally {
     address.release();

@@ -168,7 +168,7 @@ export class ProcessLock {
       if (await this.#isGone(holder)) await this.#follow(holder);
       else if (!connection) await sleep(this.#clock, RETRY_MS, signal);
     } finally {
-      // The previous holder waits up to `YIELD_MS` for this to close before it competes again.
+      // Disconnect last, because the previous holder takes that as its cue to compete again.
       connection?.destroy();
     }
   }
@@ -259,8 +259,8 @@ export class ProcessLock {
   async #isGone(holder: string): Promise<boolean> {
     const liveness = await probeSocket(this.#directory, holder);
     if (liveness !== 'missing') return liveness === 'refused';
-    // Either the next holder removed the socket, it wasn't copied with the directory, or some other
-    // program deleted it.
+    // The holder's socket file is missing. Either the next holder removed it, the directory was
+    // copied without it, or another program deleted it.
     if (this.#newest() !== holder) return false;
     if (!holder.endsWith(originOf(this.#directory))) return true;
     throw new ProcessLockError(

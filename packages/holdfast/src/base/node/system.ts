@@ -51,7 +51,7 @@ export const systemClock: Clock = clockOn(globalThis);
 /** A clock that ignores fake timers. Use it for database timeouts, which run in real time. */
 export const realClock: Clock = clockOn({ setTimeout, clearTimeout, performance, Date });
 
-/** A test's fake timers may replace the export later, so keep the real one. */
+/** Keeps the real `setImmediate`, because a test's fake timers may replace it later. */
 const realSetImmediate = setImmediate;
 
 /** Resolves in a later turn of the event loop, once pending promise callbacks have run. */

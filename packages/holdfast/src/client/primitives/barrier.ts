@@ -48,7 +48,7 @@ export class Barrier {
       const { epoch, items } = await reader.records({ exactly: [namespace + this.#key] }, signal);
       if (!items[0]) return;
       try {
-        // The record is never rewritten, so a new version shows that the barrier was open in between.
+        // Any change to the record means that the barrier opened, even if it has closed again.
         if (mayWait(options)) return await reader.waitForChange(items[0], epoch, signal);
       } catch (error) {
         if (!hasTimedOut(signal)) throw error;

@@ -38,7 +38,7 @@ export async function acquireCertified(
         await giveBack();
         throw hasTimedOut(signal) ? notCertifiedError(name, rejection) : error;
       });
-    // The process may have been paused in the meantime.
+    // Recheck the lease and the lock, because the process may have been paused since it got them.
     if (certification?.isLive && session.alive && !lockRequest.loss)
       return { lockRequest, certification };
     await certification?.release();

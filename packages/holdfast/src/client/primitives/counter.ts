@@ -14,7 +14,7 @@ const TURNS = new WeakMap<ClientContext, Map<string, ConcurrencyLimit>>();
 export class Counter {
   readonly name: string;
   readonly #context: ClientContext;
-  /** Relative to the namespace. */
+  /** The key of the counter's record, relative to the namespace. */
   readonly #key: string;
 
   /** @internal */

@@ -183,8 +183,8 @@ export class Election {
       return await call({ ...options, signal });
     } finally {
       unlink();
-      // Programs often exit when this call returns, so wait for the other tasks to drain first.
-      // With `within`, the caller is one of those tasks, so it can't wait.
+      // Programs often exit when this call returns, so wait for the graceful shutdown to finish.
+      // With `within`, we can't, because the shutdown is itself waiting for the caller.
       const isDrained = drain.signal.aborted && signal.reason === drain.signal.reason;
       if (isDrained && !options.within) await drain.ended.promise;
     }
@@ -204,7 +204,7 @@ export class Election {
         return;
       }
       if (isNonRetryable(error)) throw error;
-      // The code of a callback's error tells us nothing, because it may be about another lock.
+      // Only a campaign's error can prove a bad setup. A callback's may be about another lock.
       if (cause === 'campaign' && HoldfastError.is(error, ...SETUP_CODES)) throw error;
       within?.ensureHeld();
 

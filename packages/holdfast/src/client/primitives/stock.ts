@@ -278,7 +278,7 @@ export class Stock {
   async #end(transaction: Transaction, id: string, used: number): Promise<number> {
     const { size } = parseShare(await transaction.get(this.#key(id)))!;
     const free = parseFree(await transaction.get(this.#key()));
-    // A backend that was restored from a backup may have lost a refill, and count used units as free.
+    // Don't go below zero. After a restore that lost a refill, `used` can exceed the stored size.
     transaction.put(this.#key(), String(Math.max(0, free + size - used)));
     transaction.delete(this.#key(id));
     return size - used;

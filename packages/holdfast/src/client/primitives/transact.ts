@@ -29,7 +29,7 @@ export interface Transaction {
   delete(key: string): void;
   /** Makes the transaction fail with `lock-lost` unless this lock is still held when it commits. */
   require(grant: Grant): void;
-  /** The epoch of the reads. @internal */
+  /** The backend's epoch when the records were read. It changes after data loss. @internal */
   readonly epoch: string | undefined;
 }
 
@@ -65,8 +65,8 @@ export async function commit<T>(
   for (let runs = 1; runs <= RUNS_MAX; runs++) {
     const committed = await new Run(context, signal).attempt(callback);
     if (committed) return committed;
-    // Back off quickly, because with many writers, most attempts conflict until they're spread out
-    // in time.
+    // Grow the backoff twice as fast as usual, because with many writers, most attempts conflict
+    // until they're spread out in time.
     await backoff(context, 2 * runs - 1, undefined, signal).catch((error) => {
       throw hasTimedOut(signal) ? conflictError(runs) : error;
     });

@@ -18,7 +18,7 @@ export class View implements AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   readonly #open: LinkedAbort;
   #feed: LinkedAbort | undefined;
-  /** Feeds are numbered. These track the latest one to start and the latest one to deliver data. */
+  /** The number of the latest update stream to start. `#delivered` is the latest to send data. */
   #started = 0;
   #delivered = 0;
   #updates = 0;
@@ -56,8 +56,8 @@ export class View implements AsyncDisposable {
   refresh(options: WaitOptions = {}): Promise<void> {
     return withLimits(this.#context, options, async (signal) => {
       const present = this.#started;
-      // Let the current feed deliver first. Otherwise, frequent calls would replace every feed
-      // before it could.
+      // Wait for the current update stream to send data before replacing it. Otherwise, frequent
+      // refreshes would keep any stream from delivering.
       await this.#until(() => this.#delivered >= present, signal);
       if (this.#started === present)
         void this.#context.requests.inClientContext(() => this.#follow());

@@ -39,7 +39,7 @@ export function reportFailingLeader(
   const changes = [{ key, value: JSON.stringify(record), isEphemeral: true }];
   withLimits(context, { waitTimeout: RESPONSE_MS_MAX }, async (signal) => {
     const session = await sessions.openUnrenewed(backoffMs + HEALTHY_TERM_MS, signal);
-    // Kubernetes Leases reject the write, and their sessions stay in memory until they're ended.
+    // End the session if the write fails, as it does on Kubernetes Leases, or it would leak there.
     await session
       .send({ type: 'write', expect: [], holds: [], changes }, signal)
       .catch(() => void sessions.endUnrenewed(session));

@@ -32,7 +32,7 @@ export interface Rejection {
 }
 
 const RECORD_LIFE_MS = 86_400_000;
-/** These sessions are never renewed, so after this long, new records go on a new session. */
+/** How long we keep adding records to one session. It's never renewed, and they expire with it. */
 const SESSION_REUSE_MS = RECORD_LIFE_MS / 24;
 const WRITE_INTERVAL_MS = 1_000;
 /**

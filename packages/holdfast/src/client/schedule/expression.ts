@@ -23,7 +23,7 @@ import { DAY_MS, firstMomentAt, isTimeZone, offsetAt } from './time-zones.ts';
 export type Recurrence = string | { readonly every: Duration };
 
 export interface Expression {
-  /** An interval has the form `@every 5m`. */
+  /** The cron expression, or an interval written as `@every 5m`. */
   readonly cron: string;
   readonly timeZone: string;
 }
@@ -103,7 +103,7 @@ function newestMoment(expression: Expression, untilMs: number): number | undefin
   if (intervalMs) return Math.floor(untilMs / intervalMs) * intervalMs;
   if (!isFixedTime(expression)) return newestMatch(expression, untilMs);
   const { cron, timeZone } = expression;
-  // If the clocks were just set back, they've already shown a later time than they do now.
+  // Use the larger of today's and yesterday's UTC offsets, in case the clocks were just set back.
   const offsetMs = Math.max(offsetAt(timeZone, untilMs), offsetAt(timeZone, untilMs - DAY_MS));
   for (let limitMs = untilMs + offsetMs; ;) {
     const localMs = newestMatch({ cron, timeZone: 'UTC' }, limitMs);

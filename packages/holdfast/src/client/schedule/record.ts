@@ -25,14 +25,14 @@ export interface StoredRun {
   readonly attempt: number;
   readonly token: Token;
   readonly holder: string;
-  /** Stored so that it also applies to replicas that don't set the option. */
+  /** Stored with the run, so that replicas that don't set `atMostOnce` won't rerun it either. */
   readonly atMostOnce: boolean;
   readonly startedAtMs: number;
   readonly endedAtMs?: number | undefined;
   readonly error?: string | undefined;
 }
 
-/** With an empty name, this is the prefix of all schedules. */
+/** Returns a schedule's record key. With an empty name, that's the prefix of all schedules. */
 export function scheduleKey(namespace: string, name: string): string {
   return namespace + reservedKey('schedule', name);
 }

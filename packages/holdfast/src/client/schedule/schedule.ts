@@ -104,7 +104,7 @@ export class Schedule {
   readonly #stopping: LinkedAbort;
   /** This replica knows that no run up to this time is still due, even if the backend loses the record. */
   #handledMs = 0;
-  /** Whether the record has had this replica's expression. If it has another one after that, a newer replica wrote it. */
+  /** Whether this replica has stored its cron expression. If the record has a different one later, a newer replica wrote it. */
   #isRegistered = false;
   #blockedAttempts = 0;
   #lastProblem: string | undefined;
@@ -217,7 +217,8 @@ export class Schedule {
         'error',
         `won't run until ${new Date(nextMs).toISOString()}, because a replica's clock was ahead or this replica's clock is behind. Fix the clock, then run: holdfast cron rm ${this.name}`,
       );
-    // The second check finds a run that started late. If there's still none, the other replicas are gone.
+    // If replicas with another expression have a run due, check on it right after, and again in case it starts
+    // late.
     const checksMs = [otherNextMs + RETRY_MS, otherNextMs + LATE_MS_MAX].filter(
       (ms) => ms > fromMs,
     );
@@ -251,7 +252,7 @@ export class Schedule {
       );
     const result = await this.#call(new ScheduledRun(lastRun, grant));
     if (result && (await this.#finish(lastRun, result))) return;
-    // A callback that blocks the event loop does so on every attempt, so that has to show up even without a logger.
+    // Adding advice logs this as an error, because a callback that blocks the event loop does so on every attempt.
     const advice =
       grant.lossReason === 'suspended'
         ? 'The lease expired. If the callback blocks the event loop, raise `ttl` or use a worker thread.'
@@ -310,7 +311,7 @@ export class Schedule {
       grant.ensureHeld();
       await Promise.race([this.#callback(run), abandoned.then(() => signal.throwIfAborted())]);
       timeout.signal.throwIfAborted();
-      // A callback that saw its signal abort may have returned early.
+      // If the lock was lost, the callback may have returned early, so the run isn't complete.
       return signal.aborted && !grant.held ? undefined : { state: 'completed' };
     } catch (error) {
       if (!grant.held && !timeout.signal.aborted) return undefined;
@@ -335,7 +336,7 @@ export class Schedule {
       lastRun?.token === run.token && lastRun.startedAtMs === run.startedAtMs;
     const finish = (record: ScheduleRecord): ScheduleRecord => {
       if (!isThisAttempt(record)) return record;
-      // Skip the runs that came due during this attempt. One that was missed before a takeover still has to catch up.
+      // Skip the runs that came due during this attempt, but keep one that was already due when the attempt started.
       const { nextMs = Infinity } = record;
       const isOverlapped = nextMs > run.startedAtMs && nextMs <= endedAtMs;
       return {

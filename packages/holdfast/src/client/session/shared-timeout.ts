@@ -49,8 +49,8 @@ export class SharedTimeout {
   }
 
   #begin(): Turn {
-    // This runs before any call in the turn can settle, so a new call never joins a turn whose
-    // timer was cancelled.
+    // Close the turn to new calls before any of its calls can settle. Otherwise, a new call could
+    // join after the shared timer was cancelled.
     void Promise.resolve().then(() => {
       this.#turn = undefined;
     });

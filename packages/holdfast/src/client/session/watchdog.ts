@@ -47,7 +47,7 @@ for (;;) {
   const left = Number(deadline) / 1e6 - reading.monotonicMs - reading.sleptMs;
   if (left > 0) { Atomics.wait(turns, 0, turn, Math.min(left, 1000)); continue; }
   if (Atomics.load(turns, 0) !== turn) continue;
-  // Streams need the main thread, which is blocked.
+  // Write to the file descriptor, because process.stderr needs the blocked main thread.
   try { writeSync(2, workerData.reason.replace('PID', process.pid) + '\\n'); } catch {}
   process.kill(process.pid, 'SIGKILL');
 }

@@ -132,10 +132,9 @@ export class Caller {
   }
 
   /**
-   * Whether too little time is left to start the call. After the deadline, another caller may
-   * already have recovered the effect. Just before it, a healthy call would time out and end up in
-   * doubt. So we write a new intent with a fresh deadline, and only accept a shorter timeout if the
-   * database is consistently slow.
+   * Whether the effect's deadline is too close to start its external call. A late call could time
+   * out and end up in doubt, or another caller may already have recovered the effect. If this keeps
+   * happening because the database is slow, we settle for whatever time is left.
    */
   #isTooLate(leftMs: number): boolean {
     const neededMs =
@@ -149,7 +148,7 @@ export class Caller {
     const { options, limits, attempt } = this.#request;
     const queue = this.#services.intents[options.store ? 'withStore' : 'others'];
     const untilMs = clock.now() + (limits.waitMs ?? WAIT_MS);
-    // A burst of calls from the application mustn't hold up the running jobs.
+    // Jobs queue separately, so that a burst of `holdfast.effect` calls can't hold them up.
     const lane = attempt ? 'jobs' : 'calls';
     await queue.enter({ lane, untilMs, isPatient: limits.waitMs === undefined });
     let hasSucceeded = false;
@@ -375,7 +374,7 @@ export class Caller {
     const isSameEffect = stored?.first_called_at === seen.first_called_at;
     if (isSameEffect || !mayHaveExpired(seen, this.#tables.now())) return;
     const error = missingRowError(`Effect "${seen.id}"`);
-    // Whoever started the effect may have stopped waiting long ago.
+    // Log the error too, because whoever started the effect may have stopped waiting long ago.
     const text = `Couldn't save the outcome of a call that may have happened twice: ${error.message}`;
     host.log('error', text, { error, worker: host.holder });
     throw error;

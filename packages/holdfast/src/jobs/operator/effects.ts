@@ -126,7 +126,7 @@ export function reportEffect(
 function needsIntervention(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
   const state = findState(row, nowMs);
   if (state === 'late-response') return true;
-  // A snoozed job won't retry its call any time soon.
+  // An active job normally settles its own effect, but a snoozed job won't do that any time soon.
   const isSnoozedOnDoubt = state === 'in-doubt' && job?.state === 'delayed';
   if (job && ACTIVE.includes(job.state) && !isSnoozedOnDoubt) return false;
   if (state !== 'responded' && state !== 'call-again') return state === 'in-doubt';

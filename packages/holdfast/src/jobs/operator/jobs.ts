@@ -301,7 +301,7 @@ function findOrder(
   { columns }: Sorting,
 ): { readonly orderBy: readonly SortColumn[]; readonly isDescending: boolean } {
   return {
-    // Workers keep moving the time at which an in-doubt job is checked.
+    // Don't sort in-doubt jobs by `due_at`, because workers keep changing it.
     orderBy: columns.filter((column) => state !== 'in-doubt' || column !== 'due_at'),
     isDescending: state === 'completed' || state === 'skipped',
   };

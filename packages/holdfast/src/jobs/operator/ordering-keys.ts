@@ -21,8 +21,8 @@ export async function readKeyStatus(
   const parts = [{ where: whereHolder(hash) }, firstInLine(hash, 'queued', WAITING_FOR_KEY_MAX)];
   const [jobs] = await tables.run([union('jobs', ['id', 'state', 'has_key'], parts)], limits);
   const holder = jobs.find(holdsKey);
-  // A job that was just retried can come back twice, as the holder and as a queued job, because it
-  // keeps `has_key` until a dispatcher claims its flag.
+  // Deduplicate by ID. A job that was just retried is queued but still has `has_key` set, so it
+  // matches both parts of the query.
   const waiting = new Set(jobs.filter(({ state }) => state === 'queued').map(({ id }) => id));
   return {
     keyHolder: holder && { id: holder.id, state: reportState(holder.state) },

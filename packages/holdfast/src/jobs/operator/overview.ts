@@ -41,7 +41,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
     unpolled.length > 0
       ? await tables.run([count('jobs', where, ['name', 'state', 'worker'])], limits)
       : [[]];
-  // A script that's running its own job is alive, even though it doesn't poll for any job type.
+  // Leave out jobs that a live process is running, even a script that doesn't poll for jobs.
   const orphans = overdue.filter(
     ({ state, worker }) => state !== 'running' || !workers.some(({ key }) => key === worker),
   );

@@ -92,7 +92,7 @@ export async function cancelByKey(
   let total = 0;
   try {
     for (;;) {
-      // On SQLite and MongoDB, the next job that's enqueued may get the same ticket as this call.
+      // Use `<`, because on SQLite and MongoDB, a later job may get the same ticket as this call.
       const jobs = (await readFront(tables, hash, limits)).filter(
         ({ ticket }) => ticket! < ownTicket,
       );
@@ -110,7 +110,7 @@ export async function cancelByKey(
       const change = await prepareCancel(tables, holder, limits);
       if (await changeJob(tables, { row: holder, change }, limits))
         return { count: total + 1, holder };
-      // The holder may have enqueued a successor in its last commit, as a timer does.
+      // Take a new ticket, so we also cancel any job that the holder's last commit enqueued.
       [ownTicket] = await tables.run([NEXT_TICKET], limits);
     }
   } catch (error) {

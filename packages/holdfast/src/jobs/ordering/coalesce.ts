@@ -23,7 +23,7 @@ export async function coalesce(tables: Tables, holder: Holder, signal: AbortSign
   try {
     while ((await absorbBatch(tables, holder, signal)) === BATCH_ROWS);
   } catch {
-    // The attempt finds out for itself if the database is down.
+    // Coalescing is optional, so ignore the error. The attempt will notice any outage itself.
   }
 }
 

@@ -39,7 +39,7 @@ type JobInLine = Pick<JobRow, (typeof IN_LINE)[number]>;
 
 const FLAGGED = ['key', 'ordering_hash', 'state'] as const;
 const IN_LINE = [...FLAGGED, 'due_at', 'updated_at', 'has_key', 'ticket', 'position'] as const;
-/** After this many attempts, we leave the flags claimed, so they become due again later. */
+/** How many times one round tries to assign an ordering key before leaving it to a later round. */
 const GRANT_ATTEMPTS_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */
 const RELEASE_EVERY_MS_MIN = 20;
@@ -56,7 +56,7 @@ export class Dispatcher {
     this.#tables = tables;
     this.#name = name;
     this.#queue = queue;
-    // A shutdown waits for a round in progress, because claimed flags would block their keys for half a TTL.
+    // A shutdown waits for a round in progress, because abandoning it would block its ordering keys for half a TTL.
     const toLoop = (what: string, round: () => Promise<number | undefined>) =>
       new Loop(tables, `${what} for "${name}"`, async () =>
         queue.isWanted ? await shutdown.attempts.run(round) : undefined,
@@ -85,7 +85,7 @@ export class Dispatcher {
     } while (delayed.isRunning);
   }
 
-  /** Checks every flag that's due, even if this process doesn't run the job type. */
+  /** Checks the ordering keys of flagged jobs, even if this process doesn't run the job type. */
   async checkAllFlagged(): Promise<void> {
     while ((await this.#checkFlagged()) !== undefined);
   }
@@ -111,7 +111,7 @@ export class Dispatcher {
       .filter((job) => !unsettled.includes(job.ordering_hash!))
       .map((job) => job.key);
     if (key.length > 0) {
-      // A job that was flagged again in the meantime has lost this `check_id`, so it keeps its new flag.
+      // Clear the flags. Matching on `check_id` skips any job that was flagged again in the meantime.
       const set = { check_at: null, check_id: null };
       await this.#tables.send([
         update('jobs', { where: { key, check_id }, set, limit: key.length }),
@@ -121,9 +121,9 @@ export class Dispatcher {
   }
 
   /**
-   * Claims a batch of flags by postponing them, so that other dispatchers only take over if this
-   * one stops. This also frees the keys of finished jobs. It's never resent, because a second copy
-   * could put this `check_id` on a newer flag.
+   * Claims a batch of flagged jobs by postponing their `check_at`, so that other dispatchers only
+   * take over if this one stops. This also frees the ordering keys of finished jobs. We never retry
+   * the update, because a duplicate could claim a job that has since been flagged again.
    */
   async #claim(check_id: string): Promise<Flagged[]> {
     const tables = this.#tables;

@@ -17,9 +17,7 @@ export function firstInLine(
   return { where, orderBy: ['ticket', 'position'], limit };
 }
 
-/**
- * Matches the jobs that hold these keys. A finished job still matches until its flag is claimed.
- */
+/** Matches the holders of these ordering keys, including finished jobs not yet cleaned up. */
 export function whereHolder(ordering_hash: string | readonly string[]): Where<JobRow> {
   return { has_key: true, ordering_hash };
 }

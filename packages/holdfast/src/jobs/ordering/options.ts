@@ -20,7 +20,7 @@ export const ENQUEUE_OPTIONS: OptionNames<EnqueueOptions> = {
 export const KEY_LENGTH_MAX = 512;
 const DELAY_YEARS_MAX = 100;
 const DELAY_MS_MAX = DELAY_YEARS_MAX * 365.25 * 86_400_000;
-/** A flag is backdated so that it's already due for a worker whose estimate of the database's clock is a little behind. */
+/** A new job's `check_at` is backdated by this much, so that it's already due for a worker whose clock estimate is behind. */
 const BACKDATE_MS = 1_000;
 
 /** Orders the jobs that got the same ticket. It's shared by all guards, since they may use the same database. */

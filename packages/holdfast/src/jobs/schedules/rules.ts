@@ -61,7 +61,6 @@ interface Decision<M> {
 
 /** With this many open runs, due runs are skipped. */
 export const OPEN_MAX = 100;
-/** Reasons for skipping a run. */
 const MISSED = 'missed';
 export const REPLACED = 'a newer run was due';
 const OVERLAPPED = 'the previous run was still in progress';
@@ -127,8 +126,8 @@ function countToRun(
   if (isOverlapping) return rules.overlap === 'skip' ? 0 : 1;
   if (rules.missed === 'all') return Math.min(rules.missedMax, OPEN_MAX - openCount);
   if (rules.missed === 'once') return 1;
-  // With `skip`, the latest moment only runs if it's on time. Checking the first moment usually
-  // avoids the search.
+  // With `missed: 'skip'`, the latest run only starts if it's on time. If the earliest due run is
+  // on time, we can skip the slow search for the latest.
   const isOnTime = (atMs = 0): boolean => atMs >= dueMs - LATE_MS_MAX;
   return isOnTime(present.nextMs) || isOnTime(newestMoments(present, dueMs, 1)[0]) ? 1 : 0;
 }

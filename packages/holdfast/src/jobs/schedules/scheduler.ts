@@ -43,7 +43,7 @@ export class Scheduler {
     this.#loop = new Loop(this.#tables, 'read the schedules', () => this.#poll());
   }
 
-  /** Defines a job with one commit, which isn't retried by default. */
+  /** Implements `holdfast.schedule` as a cron job that runs the callback inside `job.complete`. */
   addSchedule(
     { name, when, callback }: ScheduleArguments,
     options: DatabaseScheduleOptions,

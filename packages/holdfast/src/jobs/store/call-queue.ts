@@ -58,7 +58,7 @@ export class CallQueue {
     const cancelTimer = this.#watchDeadline(findDeadline, expire);
     try {
       await this.#slots.enter(cancelledBy(signal), lane);
-      // A slot can become free just before this call's timer fires.
+      // Recheck the deadline, because it may have passed without its timer firing yet.
       if (this.#clock.now() >= findDeadline()) expire();
       if (!signal.aborted) return findDeadline();
       this.#slots.leave();

@@ -9,7 +9,7 @@ import { encodeValue } from '../values.ts';
 export interface Definition {
   readonly name: string;
   readonly handler: (payload: never, job: Job<never, unknown>) => unknown;
-  /** As JSON, or null if the job doesn't use checkpoints. */
+  /** The `initialCheckpoint` option as JSON, or null if the job doesn't use checkpoints. */
   readonly initialCheckpoint: string | null;
   readonly concurrency: number;
   readonly retries: number;

@@ -59,7 +59,7 @@ export async function waitForResult<T>(
     TIMEOUT,
     limits.signal,
   );
-  // A shutdown doesn't start the awaited job, so a handler that waits for it could hold up the whole drain.
+  // If a handler is the caller, hand its job over at shutdown, because the job that it awaits won't start then.
   const caller = findEnclosingAttempt();
   const cancelHandOver =
     caller && endOf({ signal: shutdown.draining }).onEnd(caller.yieldToShutdown);

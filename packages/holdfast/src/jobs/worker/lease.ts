@@ -25,7 +25,7 @@ export interface LeasedAttempt extends Pick<FencedAttempt, 'selectState' | 'conf
 const RENEWALS_PER_TTL = 3;
 /** During an outage, this process stops its attempts after this fraction of the TTL, before others take them over. */
 const VALID_PART = 0.9;
-/** A handler's next step waits for a renewal if the lease is older than this, which leaves half a TTL for the step. */
+/** If this fraction of the TTL has passed since the last renewal, handlers wait for a new one before they continue. */
 const FRESH_PART = 0.4;
 const DEADLINE_CHECKS_PER_TTL = 20;
 const COLUMNS = ['key', 'state', 'attempt_id'] as const;
@@ -60,7 +60,7 @@ export class WorkerLease {
   #renewedAtMs = -Infinity;
   /** When `#renewBetweenSteps` last sent a renewal. */
   #rescuedAtMs = -Infinity;
-  /** The total time that this process couldn't run while it had attempts, and that total at `#renewedAtMs`. */
+  /** The total time that this process was blocked or paused while it was running jobs. */
   #blockedMs = 0;
   #blockedAtRenewalMs = 0;
   #lapseMs: number | undefined;
@@ -131,9 +131,9 @@ export class WorkerLease {
   }
 
   /**
-   * Resolves when a handler may run its next step, which might block the event loop. Several such
-   * steps in a row could let the lease expire. So only one handler continues per turn of the event
-   * loop, and it first waits for a renewal if the lease is getting old.
+   * Resolves when a handler may continue. Handlers that block the event loop back to back could let
+   * the lease expire, so only one continues per turn of the event loop. If the lease is getting
+   * old, it's renewed first.
    */
   waitForNextStep(): Promise<void> {
     return this.#steps.run(async () => {
@@ -143,9 +143,9 @@ export class WorkerLease {
   }
 
   /**
-   * Call this after a handler's step, before using the database. If the step blocked the event
-   * loop, other handlers may be about to block it too, so we let them run first. Otherwise, our
-   * transaction would sit idle during their steps, on a connection that a lease renewal may need.
+   * Call this between running a handler's code and using the database. If the event loop was just
+   * blocked, it lets other handlers run first. They may block it too, and our transaction would
+   * then sit idle on a connection that a lease renewal may need.
    */
   async endStep(): Promise<void> {
     this.#noticeBlock();
@@ -210,7 +210,7 @@ export class WorkerLease {
       [renewal, select('jobs', { columns: COLUMNS, where })],
       options,
     );
-    // The row was swept or lost in a restore, or a newer renewal has overtaken this one.
+    // Rewrite the row if the update missed it: it was pruned, lost, or already extended further.
     if (attempts.length > 0 && count === 0) await tables.send([this.#store()], options);
     this.checkDeadline();
     this.#storedNames = names;
@@ -218,8 +218,8 @@ export class WorkerLease {
     this.#blockedAtRenewalMs = sent.blockedMs;
     this.#handOverStrayJobs(attempts, rows);
     await this.#abortReplaced(attempts, rows, options);
-    // After the lease has lapsed, another worker's takeover may still be in flight during our first
-    // renewal. So we keep `#lapseMs` until the second renewal.
+    // Keep `#lapseMs` until the second renewal after the lease expired, because another worker's
+    // takeover may still be in flight during the first.
     if (sent.wasValid && this.isValid) this.#lapseMs = undefined;
     return everyMs - this.#ageMs;
   }
@@ -261,10 +261,9 @@ export class WorkerLease {
   }
 
   /**
-   * Renews the lease while handlers are blocking the event loop. Handlers that wake up from their
-   * own I/O run back to back, and we can't receive a response until the last one is done, but we
-   * can still send. Without pipelining, each such renewal needs a connection that's already open
-   * and idle, so we only send one if the lease could expire during the next step.
+   * Sends an extra renewal while handlers are blocking the event loop. The regular renewals stall
+   * then, because each waits for a response that we can't read. Without pipelining, every extra
+   * renewal uses up an idle connection, so we send them less often.
    */
   async #renewBetweenSteps(nowMs: number): Promise<void> {
     const { pipeline, isReady } = this.#connection;

@@ -51,7 +51,7 @@ export class ProgressReporter {
     if (clock.now() < this.#quietUntilMs) return this.#quietUntilMs - clock.now();
     const { key, attempt_id } = this.#row;
     const where = { key, state: 'running', attempt_id } as const;
-    // With a limit, the statement doesn't wait if the attempt's own transaction has locked the row.
+    // With `limit`, the update skips the row if the attempt's own transaction has locked it.
     const write = update('jobs', { where, set: { progress }, limit: 1 });
     const [count] = await this.#tables.run([write], { signal: this.#signal }).catch(() => [0]);
     if (count === 1) this.#savedPercent = progress;

@@ -91,6 +91,6 @@ export async function checkAbandoned(tables: Tables, effectId: string): Promise<
     const effect = await tables.read('effects', tables.keyOf(effectId), {});
     if (effect && effect.state !== 'abandoned') await resumeJobs(tables, effect);
   } catch {
-    // The unfinished effect shows up as a finding, so an operator can retry the job.
+    // Ignore the error. The unfinished effect is reported to operators, who can retry the job.
   }
 }

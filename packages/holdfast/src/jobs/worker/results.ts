@@ -39,7 +39,7 @@ export interface AwaitedJob extends JobId, JobIdentity {
 interface WatchedJob {
   readonly job: AwaitedJob;
   readonly callers: Set<PromiseWithResolvers<JobOutcome | undefined>>;
-  /** If the job's ID already existed, the stored key may differ from the caller's. */
+  /** From the stored job, whose ordering key may differ from the one that the caller passed. */
   orderingHash: string | null;
   isWaiting: boolean;
   /** The error that made the job give up, while its `onFailure` handler is pending. */
@@ -61,7 +61,7 @@ export class Results {
   readonly #tables: Tables;
   readonly #lease: WorkerLease;
   readonly #loop: Loop;
-  /** The awaited jobs, by the result of `identify`. */
+  /** The jobs that callers are waiting for, keyed by `identify(job)`. */
   readonly #watches = new Map<string, WatchedJob>();
   /** Receives notifications if this process isn't a worker, and so has no connection for its lease. */
   readonly #connection: SideConnection;

@@ -35,7 +35,7 @@ export class UncommittedJobs {
   /** Calls `onCommit` once the job is visible outside its transaction, unless that takes too long. */
   watch({ key, enqueue_id }: JobIdentity, onCommit: () => void): void {
     const nowMs = this.#tables.host.clock.now();
-    // The oldest transaction is the most likely to have rolled back.
+    // If the list is full, drop the oldest job, whose transaction most likely rolled back.
     if (this.#watches.length === BATCH_ROWS) this.#watches.shift();
     this.#watches.push({ key, enqueue_id, onCommit, sinceMs: nowMs });
     this.#loop.wake(FIRST_CHECK_AFTER_MS);

@@ -117,9 +117,9 @@ export class Ownership {
       rmSync(ownership.#path, { force: true });
       throw ownedElsewhere();
     }
-    // Directory listings aren't atomic, so a delayed process may miss a successor's link. That's
-    // safe because successors rename the oldest link first. The delayed process's own link is
-    // already gone by then, so its `ensureOwned` fails.
+    // Rename the earlier owners' links, oldest first. That order matters because a delayed process
+    // can miss a successor's link in a directory listing. Its own link is already gone by then, so
+    // its `ensureOwned` still fails.
     for (const older of others)
       unlessMissing(() => renameSync(recordPath(directory, older), formerPath(directory, older)));
     // With no earlier link, we don't know the previous owner's socket, so assume it may be running.

@@ -35,8 +35,8 @@ import type { StoredTokens } from './tokens.ts';
 /** Checkpoint once the journal grows by this much or by `CHECKPOINT_PART`, whichever is larger. */
 const CHECKPOINT_BYTES = 2 ** 23;
 /**
- * A fraction of the table's size. Beyond this, replaying a journal of small changes would take
- * longer than loading the table.
+ * The journal growth that triggers a checkpoint, as a fraction of the table's size. Beyond this,
+ * replaying small changes would take longer than loading the table.
  */
 const CHECKPOINT_PART = 1 / 8;
 /** When the store is about to close, checkpoint after just this fraction of the usual growth. */
@@ -57,7 +57,7 @@ const GROWTH_IN_PROPORTION = 1 / 4;
 const TURN_MS = 1;
 /** How far the progress file may lag behind the journal. */
 const PROGRESS_FILE_LAG_MS = 1_000;
-/** Minimum time between checks that the journal still exists. Swapping in a copy takes longer. */
+/** How often to check that the journal still exists. Nobody can swap the directory this fast. */
 const JOURNAL_CHECK_MS = 2;
 
 export interface FileStoreOptions extends OwnedDirectory {
@@ -431,7 +431,7 @@ export class FileStore {
     const { clock, journal, ownership } = this.#options;
     const nowMs = clock.now();
     if (nowMs < this.#journalCheckAtMs) return;
-    // A successor also deletes segments, so check which case this is.
+    // If we're no longer the owner, it was our successor that deleted the segment.
     if (journal.isDeleted) throw isOwned(ownership) ? journalDeleted() : fencedOut();
     this.#journalCheckAtMs = nowMs + JOURNAL_CHECK_MS;
   }
@@ -459,7 +459,7 @@ export class FileStore {
       const lastToken = tokens.readLast(table) ?? 0;
       this.record({ sequence, lastToken }, options);
     } catch {
-      // The data is safe. This only weakens stale file detection until the next update.
+      // Ignore the error. The data is safe, and we're just less likely to detect stale files.
     }
   }
 

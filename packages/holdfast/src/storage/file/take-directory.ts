@@ -109,7 +109,7 @@ async function ensureReplaceable(
       const text = `Can't check whether ${ownerText(owner)} is still using ${directory}: ${diskAdvice(cause)}`;
       throw new HoldfastError('storage-failed', text, { cause });
     }
-    // Either the owner just exited, or this system keeps sockets elsewhere (see `socketAddress`).
+    // There's no socket file, but probe anyway, because some systems keep sockets elsewhere.
     if ((await probeSocket(directory, owner.socket)) !== 'alive') return;
   }
   throw storeInUse(directory, owner);
@@ -153,6 +153,6 @@ async function closeOwnerSocket(directory: string, socket: LocalSocket): Promise
     setPermissions(fd, directory);
     closeSync(fd);
   } catch {
-    // Without the file, the next owner can't reuse our data files, which only costs disk space.
+    // Ignore the error. At worst, the next owner can't reuse our files, which costs disk space.
   }
 }

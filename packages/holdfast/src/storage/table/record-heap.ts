@@ -138,7 +138,7 @@ export class RecordHeap {
   readonly #pins: Pin[] = [];
   readonly #spareBlocks: Uint32Array[] = [];
   #newestPin = 0;
-  /** Includes the blocks that snapshots still use. */
+  /** How many index blocks are kept for reuse, including the ones that snapshots still use. */
   #spareBlockCount = 0;
   /** Removed records from released snapshots, waiting to be freed a few at a time. */
   readonly #reclaimable: number[][] = [];

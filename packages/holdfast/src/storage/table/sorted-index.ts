@@ -275,7 +275,7 @@ export class SortedIndex {
   /** Splits a full block, and moves to the half that the new record belongs in. */
   #split(block: Block, address: number): Block {
     const next = this.#newBlock();
-    // Each half may have a longer common prefix than the original block.
+    // Forget the last search's prefix match, because each half may have a longer common prefix.
     this.#hasPrefix = false;
     // If keys are arriving in order, leave the old block full. Otherwise, split it evenly.
     const isAtEnd = this.#at === BLOCK_ENTRIES && this.#block === this.#blocks.length - 1;
@@ -297,7 +297,7 @@ export class SortedIndex {
     if (!this.#starts) return;
     const { prefixLength, abbreviated: former } = this.#starts;
     this.#starts = undefined;
-    // Keys in the last block may not share the common prefix.
+    // Leave `#starts` to be recomputed if the new block's first key lacks the common prefix.
     if (this.#records.prefixLength(this.#blocks[0]!.entries[0]!, first) < prefixLength) return;
     const abbreviated = new Uint32Array(former.length + 1);
     abbreviated.set(former.subarray(0, index));

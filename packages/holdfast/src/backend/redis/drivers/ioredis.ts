@@ -120,7 +120,7 @@ async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
 
 async function readCluster(cluster: Cluster): Promise<Topology> {
   const { redisOptions, natMap } = cluster.options;
-  // Clone an existing node if there is one, because a bundled app can't import the package.
+  // Prefer cloning one of the cluster's clients, because a bundled app can't import `ioredis`.
   const sample = cluster.nodes()[0] ?? (await createClient());
   const template = (node: unknown): Client => {
     const client = sample.duplicate(PLAIN);

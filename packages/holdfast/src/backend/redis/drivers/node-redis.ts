@@ -145,7 +145,7 @@ function endpoint(template: Client, options: Options): Endpoint {
         try {
           client.destroy();
         } catch {
-          // Some versions throw if the socket is already closed.
+          // Ignore the error that some versions of `redis` throw if the socket is already closed.
         }
         closed.abort();
       },

@@ -41,7 +41,7 @@ interface DistributionInit {
 
 type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }>;
 
-/** A list of this length fills a quarter of a batch. */
+/** The most names that a replica may list. That many fill a quarter of a batch's size limit. */
 const NAMES_MAX = 10_000;
 const RETRY_MS = 1_000;
 

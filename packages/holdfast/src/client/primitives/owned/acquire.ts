@@ -120,8 +120,8 @@ async function passAll(
   } catch (error) {
     throw all.length > 0 ? withOutcome(error, 'unknown') : error;
   } finally {
-    // If another call has renewed one of these locks in the meantime, it's on a different session
-    // and isn't affected.
+    // After a failure, release the locks that this call added by ending their sessions. A lock that
+    // another call has since renewed is on a new session, so it stays held.
     if (all.length < request.names.length)
       await Promise.all(added.map(({ session }) => endSession(context, session.id)));
   }

@@ -26,7 +26,7 @@ export async function startCooldown(
       throw new HoldfastError('lock-lost', text, { token });
     }
   } catch (error) {
-    // A very short cooldown may be over before the backend has stored it.
+    // It isn't an error if a very short cooldown expired before the backend could store it.
     const isOver =
       HoldfastError.is(error, 'session-lost') && session.alive && context.clock.now() >= untilMs;
     if (!isOver) throw withOutcome(error, 'unknown');

@@ -115,7 +115,7 @@ function findShortest<S extends Sample<Pick<JobRow, 'due_at'>>>(
   nowMs: number,
 ): S[] {
   const partial = samples.filter(({ isPartial }) => isPartial);
-  // Delayed jobs are due in the future.
+  // Use the absolute difference, because delayed jobs are due in the future.
   const reachOf = ({ rows }: S) => Math.abs(nowMs - rows.at(-1)!.due_at);
   const shortestMs = Math.min(...partial.map(reachOf));
   return partial.filter((sample) => reachOf(sample) <= 2 * shortestMs);

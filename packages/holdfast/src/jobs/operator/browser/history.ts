@@ -99,7 +99,7 @@ async function readEffects(tables: Tables, job: JobRow, limits: Limits): Promise
       (one) =>
         one.job_id === job.id && one.job_name === job.name && one.namespace === job.namespace,
     );
-  // The effect that stopped the job may have been started by another caller.
+  // Also include the effect that's blocking the job, which another caller may have started.
   const blocking = job.effect_id === null ? [] : [tables.keyOf(job.effect_id)];
   const keys = new Set([...blocking, ...[...open, ...own].map((one) => one.key)]);
   const key = [...keys].slice(0, EFFECTS_MAX);

@@ -32,7 +32,7 @@ export async function searchJobs(
   for (const name of typesWithKey) {
     if (jobs.length > MATCHES_MAX) break;
     const page = { ...options, name, orderingKey: text, limit: MATCHES_MAX + 1 };
-    // A job whose ID is also its ordering key was already found.
+    // Leave out a job whose ID equals its ordering key, because the search by ID found it.
     jobs.push(...(await listJobs(tables, page)).items.filter(({ id }) => id !== text));
   }
   const isExact = jobs.length > 0;

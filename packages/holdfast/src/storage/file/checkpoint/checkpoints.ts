@@ -83,8 +83,8 @@ export class Checkpoints {
     const files = [spare];
     try {
       files.push(await open(this.#newestPath(), 'r+'));
-      // The spare file has its draft name while it's open. That tells a successor not to reuse the
-      // checkpoint, which we also have open. See `#recycle`.
+      // Only touch the checkpoint if we're still the owner. A later successor won't reuse it,
+      // because the spare file's draft name shows that we have files open. See `#recycle`.
       this.#ownership.ensureOwned();
       const sizes = await Promise.all(files.map(async (file) => (await file.stat()).size));
       this.#reservedBytes = Math.min(...sizes);
@@ -166,7 +166,7 @@ export class Checkpoints {
     const last = superfluous.at(-1);
     for (const name of superfluous) {
       const path = join(this.#directory, checkpointFile(name));
-      // A previous owner that was paused inside `reserve` could still extend the checkpoint.
+      // Don't reuse a checkpoint that a paused previous owner may still have open in `reserve`.
       const isClosed = name.term === this.#ownership.term || !(await this.#spare.isOpenElsewhere());
       if (name === last && isClosed) await this.#spare.replaceBy(checkpointFile(name));
       else await rm(path, { force: true });

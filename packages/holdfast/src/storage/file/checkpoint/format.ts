@@ -76,7 +76,7 @@ function decodeHead(head: Bytes, name: string): CheckpointHead {
 }
 
 export interface CheckpointOptions {
-  /** See `readDirectoryId`. */
+  /** Identifies the directory, so that we can detect a checkpoint copied from another one. */
   readonly directoryId?: number;
   readonly signal?: AbortSignal;
   readonly pace?: Pace | undefined;

@@ -79,7 +79,7 @@ export async function takeReservedSegment(
   try {
     if (file.length > SECTOR_BYTES && isBlank(file)) return await publish(directory, path, name);
   } catch (error) {
-    // A previous owner that was paused just before its own rename woke up and took the file.
+    // Ignore a missing file, which means that a paused previous owner woke up and took it first.
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
   }
   await rm(path, { force: true });
