@@ -46,7 +46,7 @@ function decide(policy: RetryPolicy, ...attempts: Partial<FailedAttempt>[]): Dec
 const actionsOf = (decisions: Decision[]) => decisions.map(({ action }) => action);
 
 describe('any transaction', () => {
-  test('polls for a locked row until its timeout, and keeps its locks meanwhile', () => {
+  test('retries a conflict until its timeout, without releasing its locks', () => {
     const conflict = failWith('conflict');
     expect(decide(PLAIN, conflict, { ...conflict, leftMs: 0 })).toMatchObject([
       { action: 'retry' },
@@ -74,13 +74,13 @@ describe('any transaction', () => {
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['fail']);
   });
 
-  test('releases its leases and starts over if it stalls, or simply retries if it has none', () => {
+  test("releases its leases before retrying if it's too slow to begin", () => {
     const stalled = { failure: { kind: 'stalled' } } as const;
     expect(actionsOf(decide(PLAIN, stalled))).toEqual(['start-over']);
     expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, stalled))).toEqual(['retry']);
   });
 
-  test('fails after twelve stalls, unless the caller set a timeout', () => {
+  test("fails after it's too slow to begin twelve times, unless the caller set a timeout", () => {
     const stalls = Array.from({ length: 12 }, () => ({ failure: { kind: 'stalled' } }) as const);
     expect(actionsOf(decide(PLAIN, ...stalls)).slice(-2)).toEqual(['start-over', 'fail']);
     expect(actionsOf(decide({ ...PLAIN, hasTimeout: true }, ...stalls))).not.toContain('fail');
@@ -92,7 +92,7 @@ describe('any transaction', () => {
     expect(actionsOf(decide({ ...PLAIN, leaseCount: 0 }, old))).toEqual(['fail']);
   });
 
-  test("isn't retried after a lost commit, unless a row records whether it committed", () => {
+  test("isn't retried when its commit's outcome is unknown, unless a row records whether it committed", () => {
     const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
     expect(actionsOf(decide(PLAIN, lost))).toEqual(['fail']);
     expect(actionsOf(decide(WITH_ROW, lost))).toEqual(['start-over']);
@@ -102,7 +102,7 @@ describe('any transaction', () => {
 describe('a transaction whose commit is recorded in a row', () => {
   const lost = { ...failWith('unavailable', 'unknown'), stage: 'callback' } as const;
 
-  test('reports an unknown outcome if it runs out of time after a lost commit', () => {
+  test('reports an unknown outcome if COMMIT got no response and the retries run out of time', () => {
     expect(decide(WITH_ROW, lost, { nowMs: 60_000 })[1]).toMatchObject({
       action: 'fail',
       error: { outcome: 'unknown' },
@@ -110,7 +110,7 @@ describe('a transaction whose commit is recorded in a row', () => {
     });
   });
 
-  test('knows that a lost commit rolled back once a retry finds the row unchanged', () => {
+  test('knows that an unconfirmed commit rolled back once a retry finds the row unchanged', () => {
     expect(decide(WITH_ROW, lost, { stage: 'fenced', nowMs: 60_000 })[1]).toMatchObject({
       action: 'fail',
       error: { outcome: 'rejected' },
@@ -118,7 +118,7 @@ describe('a transaction whose commit is recorded in a row', () => {
     });
   });
 
-  test("falls back to just checking the row when the callback isn't allowed to run again", () => {
+  test("still checks the row after an unconfirmed commit, even if the callback can't be rerun", () => {
     const finalErrors = (decisions: Decision[]) =>
       decisions.map((one) => one.action !== 'fail' && one.state.finalError !== undefined);
     expect(finalErrors(decide({ ...WITH_ROW, mayRerunCallback: false }, lost))).toEqual([true]);
@@ -126,7 +126,7 @@ describe('a transaction whose commit is recorded in a row', () => {
     expect(fiveLosses).toEqual([false, false, false, false, true]);
   });
 
-  test("reacquires a lost lock, but can't replace a grant that the caller passed in", () => {
+  test('reacquires a lost lock, unless the caller passed in the grant', () => {
     const attempt = { ...failWith('lock-lost'), stage: 'callback' } as const;
     expect(actionsOf(decide(WITH_ROW, attempt))).toEqual(['start-over']);
     expect(actionsOf(decide({ ...WITH_ROW, leaseCount: 0, hasGivenGrant: true }, attempt))).toEqual(
@@ -134,7 +134,7 @@ describe('a transaction whose commit is recorded in a row', () => {
     );
   });
 
-  test('waits out an outage, but not a database that keeps rejecting it', () => {
+  test("keeps retrying while it can't connect, but gives up if it connects and keeps failing to begin", () => {
     const policy = { ...WITH_ROW, recovery: { waitMs: Infinity, failingMsMax: 100 } };
     const run = (stage: FailedAttempt['stage']) =>
       actionsOf(decide(policy, { stage }, { stage, nowMs: 101 }));

@@ -12,13 +12,13 @@ import { createHoldfast as createMysqlHoldfast, type MysqlClient } from './mysql
 import { createHoldfast as createPostgresHoldfast } from './postgres/index.ts';
 import type { SqliteHoldfast } from './sqlite/index.ts';
 
-test("the callback gets its own MongoDB client's session type", () => {
+test("the callback's session has the type that the MongoDB client uses", () => {
   expectTypeOf<SessionOf<Db>>().toEqualTypeOf<ClientSession>();
   expectTypeOf<SessionOf<Mongoose>>().toEqualTypeOf<mongo.ClientSession>();
   expectTypeOf<SessionOf<Connection>>().toEqualTypeOf<mongo.ClientSession>();
 });
 
-test("a joined callback gets the enclosing transaction's type", () => {
+test('the callback of `withLock` with `tx` gets the type of that transaction', () => {
   const join = (holdfast: Holdfast<ClientSession>) =>
     holdfast.withLock('a', (tx, { signal }) =>
       holdfast.withLock('b', (same) => same, { tx, signal }),
@@ -26,7 +26,7 @@ test("a joined callback gets the enclosing transaction's type", () => {
   expectTypeOf(join).returns.resolves.toEqualTypeOf<ClientSession>();
 });
 
-test('only a PostgreSQL guard with the option has a follow method', () => {
+test('`holdfast.follow` exists only on a PostgreSQL guard that was created with the `follow` option', () => {
   const use = async (pool: pg.Pool, mysql: MysqlClient, isOn: boolean) => {
     // @ts-expect-error: the option is missing
     (await createPostgresHoldfast(pool)).follow;
@@ -67,7 +67,7 @@ test('a callback on SQLite can return anything except a promise', () => {
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });
 
-test('a job infers its payload and result types, and the result only has what survives JSON', () => {
+test('a job infers its payload type, and its result type after a JSON round trip', () => {
   const use = (
     holdfast: Holdfast<ClientSession>,
     rows: { at: Date; save(): void }[] & { count: number },
@@ -87,7 +87,7 @@ test('a job infers its payload and result types, and the result only has what su
   }>();
 });
 
-test('a job only accepts its own payload, and known options', () => {
+test('a wrong job payload or a misspelled job option is a type error', () => {
   const use = (holdfast: Holdfast<ClientSession>) => {
     const imports = holdfast.defineJob('import', (payload: { file: string }) => payload.file);
     void imports.enqueueMany([{ payload: { file: 'a' } }, { payload: { file: 'b' }, id: 'b' }]);
@@ -150,7 +150,7 @@ test('a checkpoint has the widened type of initialCheckpoint', () => {
   expectTypeOf(use).returns.resolves.toEqualTypeOf<{ page: number } | undefined>();
 });
 
-test('an effect infers its types, and requires a payload if it has store', () => {
+test('an effect infers its payload, response, and result types', () => {
   const use = (holdfast: Holdfast<ClientSession>) => {
     const call = async () => ({ at: new Date() });
     expectTypeOf(holdfast.effect('a', call)).resolves.toEqualTypeOf<{ at: string }>();

@@ -10,7 +10,7 @@ const grantsOf = (name: number, token: number) => [
   { resource: String(name), lockName: String(name), token } as LockGrant,
 ];
 
-test('only tracks hung callbacks for the 10,000 most recent locks', async () => {
+test('tracks hung callbacks for at most the 10,000 most recent locks', async () => {
   const predecessors = new Predecessors(realClock, () => {});
   for (let name = 0; name <= 10_000; name++)
     predecessors.track(grantsOf(name, 1), new Promise(() => {}));
@@ -20,7 +20,7 @@ test('only tracks hung callbacks for the 10,000 most recent locks', async () => 
   await expect(succeed(1)).rejects.toMatchObject({ code: 'not-acquired' });
 });
 
-test('successors share one wait for a hung callback', async () => {
+test("a second successor doesn't wait again for a hung callback that the first one gave up on", async () => {
   const clock = new ManualClock();
   const predecessors = new Predecessors(clock, () => {});
   predecessors.track(grantsOf(0, 1), new Promise(() => {}));

@@ -229,7 +229,7 @@ describe('control: a planted fault fails the suite', () => {
     ['writes after it has raised the mark', 'millisecond'],
     ['has no compare-and-swap', 'millisecond'],
     ['has no compare-and-swap', 'microtask'],
-  ] as const)('a resource that %s, with a gap of a %s', async (fault, gap) => {
+  ] as const)('a resource that %s, with a race window of one %s', async (fault, gap) => {
     const subject = tornSubject(fault, () => (gap === 'microtask' ? Promise.resolve() : pause(1)));
     await expect(runCase(guardSuite(subject), /continuously/)).rejects.toThrow(
       'after a newer holder had read',
@@ -242,7 +242,7 @@ describe('control: a planted fault fails the suite', () => {
   });
 });
 
-test('a subject can only skip a known feature, and has to give a reason', () => {
+test('`lacks` accepts only known features, each with a reason', () => {
   for (const lacks of [{ rollback: '' }, { fencing: 'too hard' }]) {
     expect(() => guardSuite({ ...fileSubject, lacks: lacks as never })).toThrow(
       'expected a reason',

@@ -62,7 +62,7 @@ async function start(example: string): Promise<common.INestApplicationContext> {
   return app;
 }
 
-test('a scheduled method runs once per run across all instances, and stops with its application', async () => {
+test("a scheduled method runs on only one instance each time it's due", async () => {
   const [first] = [await start(EXAMPLE), await start(EXAMPLE)];
   await eventually(() => sent.length >= 2, 'two runs', 20_000);
   expect(new Set(sent).size).toBe(sent.length);

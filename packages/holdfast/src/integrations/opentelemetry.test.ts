@@ -93,7 +93,7 @@ describe('a lock', () => {
     expect(only('holdfast.hold').parentSpanContext?.spanId).toBe(parent);
   });
 
-  test("that's busy or times out reports that result", async () => {
+  test('records `busy` or `not-acquired` on the acquire span if someone else holds it', async () => {
     const locks = await clientOn(backend);
     const holder = await connect(backend);
     await holder.acquire('a');
@@ -167,7 +167,7 @@ test('every lock-like primitive creates an acquire span and a hold span', async 
   expect(kinds('holdfast.hold')).toEqual(expected);
 });
 
-test('returns headers that carry the active span, and none outside of a span', () => {
+test("`tracer.fields()` returns the active span's `traceparent` header", () => {
   const outer = tracer.start('outer');
   const fields = tracer.within(outer, () => tracer.fields());
   outer.end();

@@ -57,7 +57,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
     test.each([
       ['backend', installBackendSql('holdfast'), openBackend],
       ['guard', installGuardSql(), openHoldfast],
-    ])('the %s waits for the process that creates its schema', async (_, install, start) => {
+    ])("the %s waits for another process that's creating its schema", async (_, install, start) => {
       const installer = await beginInstaller(install);
       const query = vi.spyOn(pg.Client.prototype, 'query');
       onTestFinished(() => query.mockRestore());
@@ -92,7 +92,7 @@ describe.skipIf(!hasPostgres || !canTrace)(
       await (await createHoldfast(pool)).close();
     }
 
-    test('a step that another process is committing is not applied again', async () => {
+    test("a migration that another process is committing isn't applied again", async () => {
       const first = { name: 'toy', steps: ['create table toy.a (x int);'] };
       const upgrade = stepsSql({
         ...first,

@@ -69,13 +69,13 @@ function useLaterRelease(): { readonly backend: Schema; readonly guard: Schema }
   return { backend: backendSchema('holdfast'), guard: GUARD_SCHEMA };
 }
 
-test('files that share a number form one step', () => {
+test('SQL files that share a number form one migration', () => {
   const files = { '001a-x.sql': 'a;', '001b-y.sql': 'b;', '002-z.sql': 'c;' };
   expect(toSteps(files)).toEqual(['a;\nb;', 'c;']);
 });
 
 test.each(['backend/postgres', 'database/postgres', 'guard/migration'])(
-  'the steps of %s are numbered from 1, without a gap',
+  'the migrations of %s are numbered from 1, without a gap',
   (folder) => {
     const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) =>
       name.endsWith('.sql'),
@@ -145,7 +145,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
   const load = (url: string, input: Buffer) =>
     execFileSync(locate('psql')!, ['-X', '-v', 'ON_ERROR_STOP=1', url], { input, stdio: 'pipe' });
 
-  test.each(ROUTES)('processes that open together apply a missing step once: %s', async (route) => {
+  test.each(ROUTES)('concurrent opens apply a migration once: %s', async (route) => {
     const { url, pool, ageOf } = await createDatabase(route);
     for (const schema of [BACKEND, GUARD]) await pool.query(stepsSql(schema));
     const { backend, guard } = useLaterRelease();
@@ -154,7 +154,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await ageOf(backend), await ageOf(guard)]).toEqual(['same', 'same']);
   });
 
-  test('concurrent upgrades apply each step once, even from an old snapshot', async () => {
+  test('concurrent upgrades apply each migration once, even from an old snapshot', async () => {
     const { pool, value, begin } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const next = withStep(TOY, 'insert into toy.a values (1); select pg_sleep(0.1);');
@@ -164,7 +164,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await value('select count(*)::int from toy.a')).toBe(1);
   });
 
-  test('a step that fails leaves the schema as it was', async () => {
+  test('a migration that fails leaves the schema as it was', async () => {
     const { pool, ageOf, value } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const next = withStep(withStep(TOY, 'create table toy.c ();'), 'select 1 / 0;');
@@ -172,7 +172,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect([await ageOf(TOY), await value(`select to_regclass('toy.c')`)]).toEqual(['same', null]);
   });
 
-  test("a step that's waiting for a table doesn't block other statements, and backs off in a deadlock", async () => {
+  test("a migration that's waiting for a table lock doesn't block other statements", async () => {
     const { pool, ageOf, begin, waitForLockWait } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const next = withStep(TOY, 'alter table toy.a add y int; alter table toy.b add y int;');
@@ -214,7 +214,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     },
   );
 
-  test("a role that can't upgrade is told what to run, and upgrading doesn't change the schema's owner", async () => {
+  test("a role that isn't allowed to upgrade is told to run `holdfast sql`", async () => {
     const { name, pool, urlOf, poolOf, value } = await createDatabase();
     await sql(`create role keeper; create role app login; alter database ${name} owner to keeper`);
     for (const schema of [BACKEND, GUARD])
@@ -249,7 +249,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await ageOf(backendSchema('locks'))).toBe('same');
   });
 
-  test('a newer schema is used unchanged, with the privileges that the newer version set', async () => {
+  test('an older release can use a newer schema without changing it', async () => {
     const { url, pool, value, ageOf } = await createDatabase();
     await useLock(url, pool);
     const schemas = [BACKEND, GUARD, MIGRATION];
@@ -265,7 +265,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await value(mayCall)).toBe(true);
   });
 
-  test('an unknown breaking step is rejected, even if a compatible step follows it', async () => {
+  test('a schema with an unknown breaking migration is rejected, even if a compatible one follows it', async () => {
     const { url, pool } = await createDatabase();
     for (const schema of [BACKEND, GUARD, MIGRATION])
       await pool.query(stepsSql(withStep(withStep(schema, '-- Breaking:\nselect;'), 'select;')));
@@ -275,7 +275,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     await expect(pool.query(printSql())).rejects.toThrow('Upgrade the holdfast package');
   });
 
-  test('a breaking step waits for running transactions, and retires only the routines that it names', async () => {
+  test('a breaking migration disables the routines that it names, once running transactions have finished', async () => {
     const { pool, value, begin, ageOf } = await createDatabase();
     await pool.query(stepsSql(TOY));
     const create = `create function toy.g() returns int language sql as 'select 2';`;
@@ -295,7 +295,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     `fence_job('tag', 1000, gen_random_uuid(), ${Array(15).fill('null')}, null, '{}')`,
     `insert_idempotency_key('tag', 1000, gen_random_uuid(), '', 'a', null, null, now())`,
     `run(array['delete from holdfast_guard.jobs'], 'none')`,
-  ])('a call that was waiting for a breaking step is rejected: %s', async (call) => {
+  ])('a call that was waiting for a breaking migration is rejected: %s', async (call) => {
     const { pool, value, begin } = await createDatabase();
     await pool.query(printSql());
     const session = await begin(`select holdfast_guard.${call}; commit`);
@@ -309,7 +309,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     expect(await outcome).toMatchObject({ code: 'HF007' });
   });
 
-  test('a schema-only dump gives a working database with its own backend', async () => {
+  test('restoring a schema-only dump gives a working database with a new backend ID', async () => {
     const [source, copy] = [await createDatabase(), await createDatabase()];
     await useLock(source.url, source.pool);
     await migrate(source.url, 1);

@@ -87,7 +87,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     };
   }
 
-  test('tests on `memory:` can take turns with the application on one database, and each is still fenced', async () => {
+  test('fencing still works when `memory:` test clients and the application take turns on one database', async () => {
     const { locks, holdfast, open } = await start();
     const takeTurn = async (client: typeof locks) => {
       const guard = open({ locks: client, lock: 'a' });
@@ -143,7 +143,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('slow');
   });
 
-  test('a paused process only blocks the next holder until the idle timeout, and its writes are discarded', async () => {
+  test('a paused holder blocks the next one only until `idleTimeout` rolls its transaction back', async () => {
     const { holdfast, open, value } = await start();
     const wake = await stayInside(open({ idleTimeout: '1s', clock: new ManualClock() }));
     await holdfast.withFence(held(2), write('new'));
@@ -151,7 +151,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('new');
   });
 
-  test('a hung callback with a serialized grant gives up its row and its connection after the idle timeout', async () => {
+  test('a hung callback loses its transaction after `idleTimeout`, even if its grant is serialized', async () => {
     const { locks, open, value } = await start(1);
     const holdfast = open({ idleTimeout: '500ms', lock: 'a' });
     const wake = await stayInside(holdfast, await locks.withLock('a', String));
@@ -160,7 +160,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await value()).toBe('new');
   });
 
-  test('two adapters that share a pool still leave one connection free', async () => {
+  test('two guards that share a pool leave one of its connections free', async () => {
     const { open, pool } = await start(2);
     const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
     const inUse = await Promise.all(
@@ -227,7 +227,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     expect(await Promise.all(calls)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test("a nested call fails with `deadlock` if it needs its caller's row or only connection", async () => {
+  test("a nested call fails with `deadlock` if it needs the outer call's lock or the pool's last connection", async () => {
     const { holdfast, open } = await start();
     await fails(
       holdfast.withFence(held(1), async () => await holdfast.withFence(held(1), nothing)),
@@ -240,7 +240,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
-  test("a commit with no response has an unknown outcome, but a failed begin doesn't", async () => {
+  test('a commit that gets no response has an unknown outcome', async () => {
     const { good, open, value } = await start();
     const reset = () => Promise.reject(new Error('connection reset'));
     const afterCommit = (then: () => Promise<never>) =>
@@ -303,7 +303,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await holdfast.withFence(held(1, ['c', 'a']), nothing);
   });
 
-  test("the first backend ID is pinned for all locks, and the pin's row doesn't block other holders", async () => {
+  test("rejects a second backend's grant, even for a different lock", async () => {
     const { holdfast, open } = await start();
     const of = (backendId: string, lock: string) => ({ ...held(1, lock), backendId });
     const wake = await stayInside(holdfast, of('first', 'a'));
@@ -318,7 +318,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await wake();
   });
 
-  test("a reader can't write, and is rejected if the adapter can't enforce that", async () => {
+  test("a read lock's callback can't write", async () => {
     const { holdfast, open } = await start();
     const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
     await holdfast.withFence(reader, (tx) => readNote(tx, 'a'));
@@ -330,7 +330,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
-  test('features that need the job tables say which databases support them', async () => {
+  test('features that store data in the job tables fail with an error that says they require PostgreSQL', async () => {
     const { holdfast } = await start();
     const calls = [
       holdfast.withIdempotencyKey('a', nothing),
@@ -341,7 +341,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(error)));
   });
 
-  test('unused high-water marks are pruned, and every guard still rejects tokens older than them', async () => {
+  test('an old token is still rejected after its high-water mark has been pruned', async () => {
     const { holdfast, open, countRows } = await start();
     const clock = new ManualClock();
     await open({ clock }).fence(
@@ -371,7 +371,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     await fails(holdfast.fence(held(8)), 'stale-token');
   });
 
-  test('opening rejects an adapter that does not commit, or does not roll back', async () => {
+  test("`createHoldfast` rejects an adapter that doesn't really commit or roll back", async () => {
     const { good, pool } = await start();
     const faults: (typeof good.transaction)[] = [
       (body) => body(pool),
@@ -384,7 +384,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     }
   });
 
-  test("a transaction can't commit after a rollback to a savepoint has released a joined lock", async () => {
+  test("a transaction can't commit after a rollback to a savepoint has released one of its locks", async () => {
     const { holdfast, value } = await start();
     const call = holdfast.withLock('a', async (tx) => {
       await tx.query('savepoint s');

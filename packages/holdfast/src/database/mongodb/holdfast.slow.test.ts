@@ -129,7 +129,7 @@ describe.skipIf(!installed('mongod'))(
     });
     afterEach(() => void vi.restoreAllMocks());
 
-    test('parallel first writes conflict over a missing collection, and the error names the fix', async () => {
+    test('a conflict between concurrent inserts into a missing collection tells you to create it first', async () => {
       const { holdfast, client } = await open();
       const bookInParallel = async (name: string) => {
         const sales = client.db().collection(name);
@@ -178,7 +178,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await ended).toMatchObject({ name: 'HoldfastError', outcome: 'rejected' });
     });
 
-    test('a successor aborts a transaction that took the lock through a joined call', async () => {
+    test('a successor aborts a transaction that took the lock with `withLock(name, fn, { tx })`', async () => {
       const [old, next] = [await open(), await open()];
       const resume = await old.stall((work) =>
         old.holdfast.withLock('a', (tx) => old.holdfast.withLock('b', work, { tx })),
@@ -187,7 +187,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
-    test("a joined call aborts an older holder's transaction without losing its own", async () => {
+    test("`withLock` with `tx` aborts an older holder's transaction without rolling back `tx`", async () => {
       const [old, next] = [await open(), await open()];
       const resume = await old.stall((work) => old.holdfast.withFence(held(1, 'b'), work));
       const work = vi.fn((tx: ClientSession) => next.holdfast.withLock('b', next.add, { tx }));
@@ -205,7 +205,7 @@ describe.skipIf(!installed('mongod'))(
     });
 
     test.each(['one lock', 'several locks', 'its own transaction'])(
-      'a successor with %s aborts a holder whose own transaction is the first to pin the backend ID',
+      "a successor with %s aborts an older holder that made the database's first `fence` call",
       async (way) => {
         const [old, next] = [await open(), await open()];
         const fenced = async ({ holdfast, inOwnTransaction }: typeof old, work: typeof old.add) => {
@@ -222,7 +222,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test("the session record isn't a retryable write, which could conflict with the session's next commit", async () => {
+    test('updates `holdfast_sessions` without retryable writes, which could conflict with the next commit', async () => {
       const { holdfast, client } = await open();
       const numbers: unknown[] = [];
       client.on('commandStarted', ({ command }) => {
@@ -232,7 +232,7 @@ describe.skipIf(!installed('mongod'))(
       expect(new Set(numbers)).toEqual(new Set([undefined]));
     });
 
-    test('a holder survives an equal token, an older token, and a newer token of another lock', async () => {
+    test("a holder's transaction isn't aborted by an equal token, an older token, or another lock's token", async () => {
       const [holder, other] = [await open(), await open()];
       const resume = await holder.stall((work) => holder.holdfast.withFence(held(5), work));
       await Promise.all(
@@ -243,7 +243,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
-    test('a holder survives a newer token of another backend', async () => {
+    test("a holder's transaction isn't aborted by a newer token from another backend", async () => {
       const holder = await open();
       const resume = await holder.stall((work) => holder.holdfast.withLock('a', work));
       // Only a test backend is exempt from the check of the pinned backend ID.
@@ -265,7 +265,7 @@ describe.skipIf(!installed('mongod'))(
     });
 
     test.each(['idle', 'busy'])(
-      "a paused successor doesn't abort the next transaction on a reused session that is %s",
+      "a successor's delayed abort spares a new transaction that reuses the old holder's session and is %s",
       async (state) => {
         const [old, next] = [await open(), await open()];
         let id: unknown;
@@ -304,7 +304,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test('aborts a frozen transaction that has no token after its idle timeout, even for a caller that only writes the same documents', async () => {
+    test('a frozen `withIdempotencyKey` transaction is aborted after `idleTimeout` by any call that it blocks', async () => {
       // The timers of this guard never fire, as in a frozen process.
       const [frozen, next] = [
         await open({ clock: new ManualClock(), idleTimeout: '1s' }),
@@ -326,7 +326,7 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['committed', 100]);
     });
 
-    test("a call sends only a few commands, and doesn't leave a session record of its own", async () => {
+    test('`withLock` sends only a few commands, even for 1,000 locks', async () => {
       const { holdfast, commands } = await open({ idleTimeout: '1h' });
       for (let index = 0; index < 30; index++) await holdfast.withLock(`${index}`, nothing);
       const sessions = root.db().collection('holdfast_sessions');
@@ -398,7 +398,7 @@ describe.skipIf(!installed('mongod'))(
       expect(await readCount()).toBe(1);
     });
 
-    test('a job continues if its callback sends a command on a connection that is just closing', async () => {
+    test('a job is retried if its connection closes just as its transaction sends a command', async () => {
       const sockets: Socket[] = [];
       const collect = (message: unknown) => sockets.push(Object(message).socket);
       subscribe('net.client.socket', collect);
@@ -433,7 +433,7 @@ describe.skipIf(!installed('mongod'))(
       ['findAndModify', { errorCode: 290 }],
       ['findAndModify', { closeConnection: true }],
       ['commitTransaction', { errorCode: 251 }],
-    ])('the guard retries its own %s after %j', async (command, fault) => {
+    ])('`fence` retries its %s command after the failure %j', async (command, fault) => {
       await failNext(command, fault);
       const { holdfast } = await open();
       await failNext(command, fault);
@@ -448,7 +448,7 @@ describe.skipIf(!installed('mongod'))(
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
       ['the strict API', { serverApi: { version: '1', strict: true } }],
     ])(
-      'jobs only rely on majority-committed data, and limit each wait for a majority, with %s',
+      'jobs use majority read and write concerns, even if the client is configured with %s',
       async (_, settings) => {
         const { holdfast, client, add } = await open({}, settings);
         const concerns = new Set<string>();
@@ -488,7 +488,7 @@ describe.skipIf(!installed('mongod'))(
       },
     );
 
-    test("a restricted user is told how to create the indexes, and can't abort another user's job", async () => {
+    test("a restricted user gets errors that explain why it can't create indexes or cancel another user's job", async () => {
       const actions = ['find', 'insert', 'update', 'remove', 'listIndexes'];
       await root.db().command({
         createRole: 'rows',
@@ -514,7 +514,7 @@ describe.skipIf(!installed('mongod'))(
       await resume();
     });
 
-    test('a driver that numbers its transactions differently is rejected', async () => {
+    test("rejects a driver whose transaction numbers the guard can't predict", async () => {
       const { startTransaction } = ClientSession.prototype;
       vi.spyOn(ClientSession.prototype, 'startTransaction').mockImplementation(function (
         this: ClientSession,

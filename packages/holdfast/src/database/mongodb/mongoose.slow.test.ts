@@ -76,7 +76,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   afterAll(() => server?.stop());
 
   test.each(Object.keys(EXITS))(
-    'a write through %s is rejected both inside the callback and after the callback fails',
+    'a write that escapes the transaction through %s is rejected, even after the callback has failed',
     async (name) => {
       const scene = await open();
       const write = async () => await EXITS[name]!(scene);
@@ -105,7 +105,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   });
 
   test.each([true, false])(
-    'outside writes survive a rollback (storage: %s)',
+    'writes in `holdfast.outside` survive a rollback (transactionAsyncLocalStorage: %s)',
     async (hasStorage) => {
       const { holdfast, Order, countPaid } = await open({ hasStorage });
       const call = holdfast.withLock('a', async (session) => {
@@ -119,7 +119,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     },
   );
 
-  test('other requests can write while the callback runs, and its own tasks can write after the commit', async () => {
+  test('unrelated requests can still write while a `withLock` callback is running', async () => {
     const { holdfast, Order, connection, countPaid } = await open();
     const [started, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const request = started.promise
@@ -137,7 +137,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
   });
 
   test.each([true, false])(
-    'a returned document is usable after the commit (storage: %s)',
+    'a returned document is usable after the commit (transactionAsyncLocalStorage: %s)',
     async (hasStorage) => {
       const { holdfast, Order } = await open({ hasStorage });
       const order = await holdfast.withLock('a', (session) =>
@@ -162,7 +162,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     expect(await countPaid()).toBe(0);
   });
 
-  test('none of four concurrent payments reports success while its order stays unpaid', async () => {
+  test("concurrent payment effects don't report success if their `store` was rolled back", async () => {
     const { holdfast, Order, order: counter, countPaid } = await open();
     const orders = await Order.create([{}, {}, {}, {}]);
     const allSaved = Promise.withResolvers<void>();
@@ -194,7 +194,7 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     expect([await countPaid(), charges]).toEqual([4, 4]);
   });
 
-  test('after a write conflict in `store`, the error says to reload the documents', async () => {
+  test("after a write conflict in an effect's `store`, the error says to reload the documents", async () => {
     const { holdfast, Order, order, countPaid } = await open();
     const counter = await Order.create({ count: 0 });
     const raise = () => Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });

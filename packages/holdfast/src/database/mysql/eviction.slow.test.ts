@@ -131,7 +131,7 @@ describe.skipIf(lacking)('a successor', () => {
   );
 
   it.each(['withFence', 'fence', 'withLock'] as const)(
-    'uses %s to kill a holder whose own transaction is the first to pin the backend ID',
+    "uses %s to kill an older holder that made the database's first `fence` call",
     async (way) => {
       const holder = await open();
       const { holdfast, sell, ...successor } = await open('mysql2', way === 'fence' ? 2 : 1);
@@ -144,7 +144,7 @@ describe.skipIf(lacking)('a successor', () => {
     },
   );
 
-  it("kills the holder that's pinning the backend ID, even while calls for other locks wait for that pin", async () => {
+  it("kills an older holder that's saving the backend ID, even while other calls are waiting to read it", async () => {
     const holder = await open();
     const { holdfast, sell } = await open('mysql2', 10);
     await admin.query("update holdfast_marks set mark = null where name = 'backend-id'");
@@ -157,7 +157,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect([await finish(), await customers()]).toEqual([false, ['next']]);
   });
 
-  it('kills a holder that took the lock through a joined call', async () => {
+  it('kills a holder that took the lock with `withLock(name, fn, { tx })`', async () => {
     const pause = pauseWhen((text) => text.startsWith('commit') && hasRunCallback);
     let hasRunCallback = false;
     const [{ holdfast }, successor] = [await guardPool({}, pause.intercept), await open()];
@@ -190,7 +190,7 @@ describe.skipIf(lacking)('a successor', () => {
     expect(await fencing).toMatchObject({ code: 'unavailable' });
   });
 
-  it("doesn't kill a holder with a newer or equal token, another backend, or another user", async () => {
+  it("doesn't kill a holder unless it has an older token, the same backend, and the same MySQL user", async () => {
     const [holder, rival] = [await open(), await open('mysql2', 4)];
     await admin.query("create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'");
     const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
@@ -239,7 +239,7 @@ describe.skipIf(lacking)('a successor', () => {
     ['fence', 'commit'],
     ['fence', 'rollback'],
   ])(
-    "doesn't kill a connection that moves on just before the kill, after %s and %s",
+    "doesn't kill a connection that has just started a new transaction after its %s and %s",
     async (way, end) => {
       const pause = pauseWhen((text) => KILL.test(text));
       const successor = await guardPool({ connectionLimit: 1 }, pause.intercept);

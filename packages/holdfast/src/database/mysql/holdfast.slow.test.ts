@@ -167,7 +167,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
 
   // MikroORM doesn't support joining a lock to a running transaction.
   it.skipIf(name === 'MikroORM')(
-    'sees the newest rows under a joined lock, and commits both or neither',
+    'sees the newest rows after taking a second lock with `{ tx }`',
     async () => {
       const failing = holdfast.withLock('a', async (tx) => {
         await orm.find(tx, '1');
@@ -184,7 +184,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     },
   );
 
-  it("fences the application's own transaction, unless its snapshot is missing a commit", async () => {
+  it('can be started by the application and then protected with `fence(grant, { tx })`', async () => {
     const lock = `own/${name}`;
     const [old, next] = [await locks.withLock(lock, String), await locks.withLock(lock, String)];
     const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
@@ -234,7 +234,7 @@ describe.skipIf(lacking)('the guard', () => {
     expect(await holdfast.defineJob('a', () => 1).enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
-  it('prunes unused high-water marks, and still rejects tokens older than them', async () => {
+  it('still rejects an old token after pruning its high-water mark', async () => {
     const holdfast = await createHoldfast(admin, { locks, markRetention: '200ms' });
     onTestFinished(() => holdfast.close());
     const old = await locks.withLock('unused', String);
@@ -247,7 +247,7 @@ describe.skipIf(lacking)('the guard', () => {
     });
   });
 
-  it('sends the values that a query had when it was called', async () => {
+  it("isn't affected if a query's parameters are modified after `query` was called", async () => {
     const row = { customer: '' };
     await (await createHoldfast(admin, { locks })).withLock('a', (tx) =>
       Promise.all(
@@ -294,7 +294,7 @@ describe.skipIf(lacking)('the guard', () => {
     await holdfast.withLock('a', (tx) => orm.raw(tx, 'do 1'));
   });
 
-  it('runs `afterCommit` after releasing the connection and the lock, and rethrows its error', async () => {
+  it("releases the connection and the lock before Sequelize's `afterCommit` hook runs", async () => {
     const orm = await MYSQL_ORMS.Sequelize!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
     const holdfast = await createHoldfast(orm.client, { locks });

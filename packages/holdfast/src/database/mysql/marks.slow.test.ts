@@ -36,7 +36,7 @@ it.skipIf(lacking)(
   },
 );
 
-describe.skipIf(lacking)('other locks and ids are not blocked', () => {
+describe.skipIf(lacking)("calls for unrelated locks and IDs aren't blocked", () => {
   /** Opens a guard with empty tables, where a single InnoDB gap lock would cover many keys. */
   async function openEmpty() {
     await admin.query('drop table if exists holdfast_marks, holdfast_idempotency_keys');
@@ -60,7 +60,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
     await useOthers();
   });
 
-  it('by a caller that waited to insert the same row as a transaction that rolled back', async () => {
+  it('by a `withFence` call that raced a rolled-back transaction to insert the same high-water mark', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const { lock, old, next } = await takeGrants();
     const [missed, inserted, gaveWay] = [
@@ -202,7 +202,7 @@ describe.skipIf(lacking)('the guard', () => {
   it.each([
     ['NO_BACKSLASH_ESCAPES', String.raw`select '\'; commit; -- '`],
     ['ANSI_QUOTES', String.raw`select '\'' as "\"; commit; -- "`],
-  ])('detects a commit that only a connection with %s would run', async (mode, text) => {
+  ])("rejects a COMMIT that's hidden in a string unless sql_mode is %s", async (mode, text) => {
     const { holdfast, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
     await holdfast.withLock('a', (tx) => tx.query(text));
     await pool.query(`set sql_mode = '${mode}'`);
@@ -219,7 +219,7 @@ describe.skipIf(lacking)('the guard', () => {
     expect((await pool.query('select release_all_locks()'))[0]).toEqual([[1]]);
   });
 
-  it('releases its lease without waiting to restore the connection', async () => {
+  it('releases the lease without waiting for the connection to be cleaned up', async () => {
     const [lock] = newNames(1) as [string];
     const isRestoring = Promise.withResolvers<void>();
     const mayRestore = Promise.withResolvers<void>();

@@ -74,7 +74,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     expect(await holdfast.effect(name, () => 1)).toBe(1);
   });
 
-  it('counts concurrent enqueues, even in a nested transaction', async () => {
+  it('tells concurrent enqueues in one transaction whether each of them created a job', async () => {
     const { orm, holdfast } = await open();
     const jobs = holdfast.defineJob(name);
     await jobs.enqueue(undefined, { id: 'known' });
@@ -171,7 +171,7 @@ describe.skipIf(lacking)('ordering keys', () => {
     expect((await duplicate).created).toBe(false);
   });
 
-  it("a job's open final commit doesn't block a neighboring key", async () => {
+  it("a job that's still inside `job.complete` doesn't block the adjacent ordering key in the index", async () => {
     const { holdfast, tx, name } = await open();
     // InnoDB only checks a neighbor if the key's previous index entry is still there. This snapshot keeps it from being purged.
     await tx.query('select * from sales');

@@ -37,7 +37,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     return { orm, holdfast, pool, customers: () => customersOf(pool, '1') };
   }
 
-  it('with MikroORM is flushed before the commit and never later, even through an injected manager', async () => {
+  it('with MikroORM has its changes flushed before the commit, and never after it', async () => {
     const { orm, holdfast, customers } = await setUp(openMikroOrm);
     await expect(
       holdfast.withLock('a', () => orm.client.em.insert(orm.sales, { ...ANN }).then(fail)),
@@ -88,7 +88,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('with MikroORM includes raw statements on its connection', async () => {
+  it('with MikroORM runs raw `getConnection().execute` statements inside its transaction', async () => {
     const { holdfast, customers } = await setUp(openMikroOrm);
     const insert = "insert into sales (seat, customer) values ('1', 'ann')";
     await expect(
@@ -138,7 +138,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     });
   });
 
-  it("can't bypass its implicit transaction by reading from a TypeORM or MikroORM replica", async () => {
+  it("can't bypass its transaction by reading from a TypeORM or MikroORM replica", async () => {
     const { url } = servers.direct;
     const replication = { master: { url }, slaves: [{ url }] };
     const source = await new DataSource({ type: 'postgres', replication }).initialize();
@@ -166,7 +166,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     }
   });
 
-  it("with TypeORM returns entities whose lazy relations still load, but can't write after the commit", async () => {
+  it('with TypeORM returns entities whose lazy relations still load after the commit', async () => {
     class Part {
       declare id: number;
       declare parent: Promise<Part>;
@@ -195,7 +195,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     await expect(tx.delete(Part, 2)).rejects.toThrow();
   });
 
-  it("releases its connection before `afterCommit` runs, and rethrows the hook's error unchanged", async () => {
+  it("releases its connection before Sequelize's `afterCommit` hook runs", async () => {
     const { holdfast } = await setUp(openSequelize);
     const calls = ['a', 'b'].map((name) =>
       holdfast.withLock(name, (tx) =>
@@ -222,7 +222,7 @@ describe.skipIf(!hasPostgres)('the callback', () => {
     expect(hooks).toBe(3);
   });
 
-  it('with TypeORM includes what subscribers write before the commit', async () => {
+  it('with TypeORM commits the writes of entity subscribers in the same transaction', async () => {
     const { orm, holdfast, customers } = await setUp(openTypeorm);
     const seen: unknown[] = [];
     orm.client.subscribers.push({

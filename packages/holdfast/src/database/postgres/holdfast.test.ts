@@ -168,7 +168,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('names the holder that advanced the high-water mark', async () => {
+  it('names the newer holder when it rejects a stale token', async () => {
     await guard.fence({ ...held('seat/1', 34), holder: 'worker-2' });
     const stale = guard.fence(held('seat/1', 33));
     await expect(stale).rejects.toThrow(
@@ -176,7 +176,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     );
   });
 
-  it("requires a lock name for a serialized grant, and doesn't let a reader write", async () => {
+  it('rejects a serialized grant without the `lock` option, and a write under a read lock', async () => {
     const text = JSON.stringify(held('seat/1', 5));
     const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
     await expect(guard.withFence(text, clear)).rejects.toThrow('say which lock the callback');
@@ -185,7 +185,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(guard.withFence(reader, clear)).rejects.toThrow('read-only transaction');
   });
 
-  it('prunes unused high-water marks, except those with a recent reader or a token ahead of the clock', async () => {
+  it('prunes unused high-water marks, but keeps any that were recently read or are ahead of the clock', async () => {
     const marks = { unused: 5, read: 3, invented: 2 ** 52 };
     for (const [lock, token] of Object.entries(marks)) await guard.fence(held(lock, token));
     await transaction((tx) => admitRead(tx, held('unused', 8)));
@@ -242,7 +242,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(call).rejects.toMatchObject({ code: 'invalid-token' });
   });
 
-  it('reports an unreachable database, and that nothing has changed', async () => {
+  it('reports an unreachable database as `unavailable` with the outcome `rejected`', async () => {
     const opening = createHoldfast(new pg.Pool({ host: '127.0.0.1', port: 1 }));
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
@@ -254,7 +254,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('accepts a read in plain SQL from a holder that has already written', async () => {
+  it('accepts a token for reading in plain SQL after it was accepted for writing', async () => {
     await transaction((tx) => admit(tx, held('r', 5)));
     const read = `begin; select holdfast_guard.fence('r', 5, 'read'); commit`;
     await expect(pool.query(read)).resolves.toBeDefined();
@@ -554,7 +554,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(stderr).toContain("protected by the lock 'seat/1'");
   });
 
-  it('limits the wait for an earlier holder if the session has no lock timeout', async () => {
+  it('waits at most a minute for an earlier holder if the session has no `lock_timeout`', async () => {
     await pool.query(`create table limits (text text);
       create function note_limit() returns trigger language plpgsql as $$
         begin insert into public.limits values (current_setting('lock_timeout')); return new; end $$;
@@ -632,7 +632,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(read('b')).rejects.toMatchObject({ code: 'backend-mismatch' });
   });
 
-  it("protects each row with its own high-water mark, and requires both grants to change a row's key", async () => {
+  it("with one lock per row, rejects a write to a row whose lock the transaction doesn't hold", async () => {
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });
     await transaction(async (tx) => {
       await admit(tx, held('seat/1', 10));
@@ -719,7 +719,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     expect(await markOf(pool, 'orders')).toBe(3);
   });
 
-  it('rejects grants for a different lock or kind of lock than it was opened for', async () => {
+  it("rejects a grant that doesn't match the guard's `lock` or `kind` option", async () => {
     const orders = await createHoldfast(pool, { lock: 'orders' });
     const permits = await createHoldfast(pool, { kind: 'semaphore' });
     const pass = (by: Holdfast<pg.PoolClient>, lock: string, expected?: string): Promise<unknown> =>
@@ -829,7 +829,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('can be installed by several processes at once, no matter which locks another role holds', async () => {
+  it('can be installed even while another role holds advisory locks that could block the installation', async () => {
     await pool.query('create role stranger login');
     await pool.query('create database fresh');
     const url = server.url.replace(/postgres$/, 'fresh');
@@ -851,7 +851,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     }
   });
 
-  it('can be installed many times concurrently, and rejects a function that was tampered with', async () => {
+  it('fails to open if its `fence` function was replaced by one that accepts stale tokens', async () => {
     await Promise.all(Array.from({ length: 4 }, () => pool.query(installSql())));
     await pool.query('create database bare');
     const bare = new pg.Pool({ connectionString: server.url.replace(/postgres$/, 'bare'), max: 2 });

@@ -121,7 +121,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       expect(await countJobs(`name = 'separate'`, 'distinct xmin::text')).toBe(3);
     });
 
-    it('makes one call for an effect that two callers in the same group request', async () => {
+    it('calls the external API once when two callers request the same effect in one batch', async () => {
       const { holdfast } = await open();
       const seen: unknown[] = [];
       const call = async ({ idempotencyKey }: EffectCall) => {
@@ -179,7 +179,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
       expect(await jobs.get('a')).toBeUndefined();
     });
 
-    it("honors a short wait, even though the others in the caller's group would wait longer", async () => {
+    it("honors one caller's short `waitTimeout`, even if the rest of its batch would wait longer", async () => {
       const { holdfast, pool } = await open();
       const jobs = holdfast.defineJob('impatient');
       const thaw = freezeAfter(pool, /impatient/);
@@ -205,7 +205,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
 
     it.for(['directly', 'behind PgBouncer'])(
-      'stores odd and large values %s',
+      'stores special characters and large payloads %s',
       async (way, { skip }) => {
         skip(way !== 'directly' && !installed('pgbouncer'));
         const { holdfast } = await open(way === 'directly' ? {} : { url: await openBouncer() });

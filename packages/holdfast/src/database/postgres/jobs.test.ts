@@ -83,7 +83,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect((await holdfast.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
   });
 
-  it('a worker keeps its jobs while blocked enqueues occupy the spare connection', async () => {
+  it('a worker keeps renewing its lease while its pool is full of blocked enqueues', async () => {
     // The default TTL would only make the test longer.
     const { holdfast, pool } = await open({ ttl: '4s', settings: { max: 1 } });
     const mails = holdfast.defineJob('mail');
@@ -119,7 +119,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it.each(['repeatable\\ read', 'serializable'])(
-    'at %s, concurrent callers with the same ID and jobs that update the same row all succeed',
+    'at %s, concurrent calls and jobs succeed even though they write the same rows',
     async (level) => {
       const options = {
         settings: { options: `-c default_transaction_isolation=${level}` },
@@ -147,7 +147,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     },
   );
 
-  it("an effect's response and its store survive a database that's briefly read-only", async () => {
+  it('an effect saves its response even if the database is briefly read-only after the API call', async () => {
     const { holdfast, pool } = await open({ settings: { max: 1 } });
     const call = () => pool.query('set default_transaction_read_only = on').then(() => 'paid');
     expect(
@@ -197,7 +197,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     );
   });
 
-  it("a worker logs it if its role can't terminate a lost worker's hung commit", async () => {
+  it("a worker logs advice if its role isn't allowed to terminate a dead worker's hung commit", async () => {
     await hangInCommit('lost');
     const logs: string[] = [];
     const { holdfast } = await open({
@@ -212,7 +212,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await expect.poll(expireAndReadLogs, { timeout: 20_000 }).toContain('Connect as the same user');
   });
 
-  it("a hook that fails after a commit doesn't make the job repeat a page or an attempt", async () => {
+  it("a failing `afterCommit` hook doesn't make a job redo work that it has committed", async () => {
     const sequelize = new Sequelize(server.url, { logging: false });
     const holdfast = await createHoldfast(sequelize, { log() {} });
     onTestFinished(() => holdfast.close().then(() => sequelize.close()));
@@ -260,7 +260,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await eventually(() => collectGarbage() ?? !used[1]!.deref(), 'the release of the transaction');
   });
 
-  it('the default lock client supports primitives that store data', async () => {
+  it('the default `holdfast.locks` supports primitives that store data, such as counters', async () => {
     const { holdfast } = await open();
     expect(() => holdfast.locks.counter('a')).not.toThrow();
   });
@@ -272,7 +272,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     ).rejects.toMatchObject({ code: 'invalid-argument' });
   });
 
-  it("a script that runs its own job exits on its own, and doesn't install a backend", async () => {
+  it('a script exits by itself after running a job with `enqueueAndWait`', async () => {
     const script = `import pg from 'pg'; import { createHoldfast } from 'holdfast/postgres';
       const holdfast = await createHoldfast(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
       console.log(await holdfast.defineJob('script', (_, job) => job.complete(() => 'done'), { worker: false }).enqueueAndWait());`;

@@ -81,7 +81,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     expect(calls).toBe(0);
   });
 
-  it("a later call doesn't get a result that the standby lacks", async () => {
+  it("a second withIdempotencyKey call doesn't return a result that hasn't been replicated", async () => {
     const { server, holdfast, cancelWait } = await start();
     await loseStandby(server);
     const call = () => holdfast.withIdempotencyKey('a', insertOrder, { waitTimeout: '1s' });
@@ -89,7 +89,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     await expect(call()).rejects.toThrow();
   });
 
-  it("enqueueAndWait doesn't return a result that the standby lacks", async () => {
+  it("enqueueAndWait doesn't return a result that hasn't been replicated", async () => {
     const { server, pool, holdfast, restoreStandby } = await start();
     const payments = holdfast.defineJob('pay', () => 'paid', { worker: false });
     await payments.enqueue(undefined, { id: 'a', delay: '1h' });
@@ -136,7 +136,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     expect((await findWaiting()).length).toBeLessThanOrEqual(9);
   });
 
-  it("forceRelease doesn't interrupt a holder's wait", async () => {
+  it("forceRelease doesn't interrupt a commit that's waiting for replication", async () => {
     const { server, pool, restoreStandby, findWaiting } = await start();
     await using holdfast = await createHoldfast(pool, { namespace: 'own/' });
     await holdfast.withLock('a', () => {});
@@ -151,7 +151,7 @@ describe.skipIf(!hasPostgres)('while the synchronous standby is down', () => {
     expect([visible, await holder]).toEqual([0, 'inserted']);
   });
 
-  it("a newer holder doesn't interrupt an older holder's wait", async () => {
+  it("a newer holder doesn't interrupt an older holder's commit that's waiting for replication", async () => {
     const { server, pool, holdfast, restoreStandby, findWaiting } = await start();
     await holdfast.withFence({ lock: 'a', token: 1 }, () => {}, { lock: 'a' });
     await loseStandby(server);

@@ -39,7 +39,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     await server?.stop();
   });
 
-  it('the owner can install into an existing schema with any client, and the application is told to run `holdfast sql`', async () => {
+  it('a role without privileges is told to run `holdfast sql`, even if the owner has installed the guard', async () => {
     await pool.query('create database prepared');
     const url = server.url.replace(/postgres$/, 'prepared');
     const [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
@@ -88,7 +88,7 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     expect(identities.size).toBe(3);
   }, 60_000);
 
-  it('a table can be protected in report mode and then enforce mode, and still allows inserts and migrations', async () => {
+  it('a protected table logs unfenced writes in report mode, and rejects them in enforce mode', async () => {
     const protection = {
       lock: 'sales/{id}',
       on: ['update', 'delete'],

@@ -28,7 +28,7 @@ describe.skipIf(!hasPostgres)('an in-memory backend', () => {
     expect((await pool.query('show lock_timeout')).rows).toEqual([{ lock_timeout: '7s' }]);
   });
 
-  it("can write to protected tables despite the application's higher tokens, without weakening its fencing", async () => {
+  it('can write to protected tables in tests, even though the real backend has issued higher tokens', async () => {
     const [app, test] = [await open(temporaryDirectory()), await open('memory:')];
     const stale = await app.locks.withLock('a', String);
     await app.holdfast.withLock('a', () => {});

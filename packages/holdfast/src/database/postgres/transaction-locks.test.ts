@@ -45,7 +45,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     return { locks, ...(await open(url, { locks, ...options })) };
   }
 
-  it("fence off the lease holder that they replaced, even though they don't advance the high-water mark", async () => {
+  it("fence off the previous lease holder, even though they don't advance the high-water mark", async () => {
     const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
     await holdfast.withLock('a', nothing);
@@ -67,7 +67,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await expect(holdfast.fence(released, { tx, lock: 'a' })).rejects.toMatchObject(STALE);
   });
 
-  it('accept grants from elsewhere even if the database has an unused copy of their backend', async () => {
+  it("don't get in the way of a backend that was moved out of the database", async () => {
     const url = await createDatabase();
     const [unused, moved] = [await startClient(url), await startClient(temporaryDirectory())];
     await unused.withLock('a', nothing);
@@ -102,7 +102,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     },
   );
 
-  it('let a lease be released during its transaction at `repeatable read`', async () => {
+  it('let a lease be released while its `withFence` transaction is open at `repeatable read`', async () => {
     const { locks, holdfast } = await openWithBackend(
       await createDatabase(),
       {},
@@ -116,7 +116,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     );
   });
 
-  it('reject a transaction whose snapshot was taken before their backend was pinned', async () => {
+  it('make `fence` fail with `conflict` if its snapshot predates the first `withLock` call', async () => {
     const url = await createDatabase();
     const [locks, { holdfast, pool }] = [await startClient(url), await open(url)];
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
@@ -153,7 +153,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
   });
 
-  it('are still used for a lock whose high-water mark was created by a reader', async () => {
+  it("are still used after a reader has created the lock's high-water mark", async () => {
     const { locks, holdfast, pool } = await openWithBackend(await createDatabase());
     await locks.withLock('a', ({ token }) =>
       pool.query(`begin; select holdfast_guard.fence('a', ${token}, 'read'); commit`),
@@ -164,7 +164,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     expect(await locks.backend.status()).toMatchObject({ lastToken });
   });
 
-  it("accept a stock share's token, which has no lock request, and fence it off like a lease", async () => {
+  it('fence off the holder of a `stock.share`, just like a lease holder', async () => {
     const { locks, holdfast } = await openWithBackend(await createDatabase());
     await locks.stock('seats').add(5);
     const share = await locks.stock('seats').share(2);
@@ -186,7 +186,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
   });
 
-  it('notice when their pin was removed and another backend has taken its place', async () => {
+  it('fail with `backend-mismatch` after another backend has taken over their namespace', async () => {
     const url = await createDatabase();
     const { holdfast, pool } = await openWithBackend(url);
     await holdfast.withLock('a', nothing);
@@ -248,7 +248,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await holdfast.withLock('b', nothing);
   });
 
-  it('still fence off the holder that they replaced after the locks move to another backend', async () => {
+  it('keep the previous holder fenced off after the locks move to another backend', async () => {
     const url = await createDatabase();
     const { locks, holdfast, pool } = await openWithBackend(url);
     const stale = await locks.withLock('a', String, { guards: [holdfast] });
@@ -273,7 +273,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     );
   });
 
-  it("aren't used if the backend's role wouldn't be allowed to terminate them", async () => {
+  it("fall back to leases if the backend's role isn't allowed to terminate their connections", async () => {
     const url = await createDatabase();
     const { pool } = await openWithBackend(url);
     await pool.query(`create role locks login; ${grantsSql('holdfast', 'locks')}`);

@@ -56,7 +56,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
   }
 
   describe('rejected writes', () => {
-    it('appear in the console and in doctor, even from a replica that never took a lock', async () => {
+    it('appear in the console and in `holdfast doctor`, even from a process that never took a lock', async () => {
       const url = await createDatabase();
       const [{ holdfast }, { holdfast: replica }] = [await open(url), await open(url)];
       const stale = await holdfast.locks.withLock('a', String);
@@ -79,7 +79,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       expect((await runCli(url, 'doctor')).out).toContain(`"seats/7" rejected ${me} because`);
     });
 
-    it("don't install a lock backend, and doctor says that it can't check them", async () => {
+    it("are reported as not checked by `holdfast doctor` if the locks aren't in this database", async () => {
       const url = await createDatabase();
       const { holdfast, pool } = await open(url);
       const locks = await startClient(temporaryDirectory());
@@ -109,7 +109,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       expect(await listHolders(holdfast)).toEqual([]);
     });
 
-    it('keep non-ASCII names intact, and shorten a long holder in the middle', async () => {
+    it('are listed correctly with non-ASCII names and a very long holder name', async () => {
       const { holdfast } = await open(await createDatabase(), { holder: `${'é'.repeat(90)}-7` });
       const names = ["a\\'\n\u001f", '座席/🪑'];
       await holdfast.withLock(names, async () => {
@@ -118,7 +118,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       });
     });
 
-    it('include joined calls, unless a savepoint rolled them back', async () => {
+    it('are listed if they were added with `{ tx }`, unless a savepoint rolled them back', async () => {
       const { holdfast, me } = await open(await createDatabase());
       const call = holdfast.withLock('a', async (tx) => {
         for (let at = 0; at < 50; at++) await holdfast.withLock('b', nothing, { tx });
@@ -131,7 +131,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       await expect(call).rejects.toThrow('released the lock "undone"');
     });
 
-    it("say how many of 1,000 names aren't listed, and can still be looked up", async () => {
+    it('are listed in part, with a count of the rest, if one transaction holds 1,000 of them', async () => {
       const url = await createDatabase();
       const { holdfast, me } = await open(url);
       const names = Array.from({ length: 1_000 }, (_, at) => `n/${1_000 + at}`);
@@ -185,7 +185,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       });
     });
 
-    it("are visible to another role, which is told if it can't read pg_locks", async () => {
+    it('can be listed by another role, as long as it can read pg_locks', async () => {
       const url = await createDatabase();
       const { holdfast, pool, me } = await open(url);
       await holdfast.withLock('a', async () => {
@@ -199,7 +199,7 @@ describe.skipIf(!hasPostgres)('the default setup', () => {
       });
     });
 
-    it("don't spell out their names for everyone who reads pg_locks", async () => {
+    it("don't expose their names as plain text in pg_locks", async () => {
       const { holdfast } = await open(await createDatabase());
       await holdfast.withLock('x'.repeat(60), async (tx) => {
         const { rows } = await tx.query(`select objid from pg_locks

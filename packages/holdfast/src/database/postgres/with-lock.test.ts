@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   });
   afterAll(() => orm.close());
 
-  it('holds uncontended locks with just the transaction, even with an observer', async () => {
+  it('takes an uncontended lock without a lease, even if `onWait` is set', async () => {
     const { lastToken } = await locks.backend.status();
     await holdfast.withLock('free', (tx) => sell(tx), { onWait() {} });
     await holdfast.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
@@ -182,7 +182,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('a callback under %s', 
     expect(await customers()).toEqual(['ann']);
   });
 
-  it("stops sending statements after its lock is broken, and doesn't hold up the next holder", async () => {
+  it("can't send any more statements after `forceRelease`", async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const hasStarted = Promise.withResolvers<void>();
     const loop = async (tx: pg.PoolClient): Promise<void> => {
@@ -243,7 +243,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('a callback under %s', 
     [3, ['done']],
     [4, ['deadlock', 'done']],
   ])(
-    'with %i levels of nesting in a pool of four, the calls end as %j',
+    'with %i levels of nested calls on four connections has the outcomes %j',
     async (levels, expected) => {
       const { holdfast } = await openProcess({ max: 4 });
       const nest = (at: number, depth: number): Promise<unknown> =>
@@ -318,7 +318,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('a callback under %s', 
 });
 
 describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
-  it('waits for a lease holder, and then keeps its own lease until the transaction ends', async () => {
+  it('waits for the current lease holder, and is then held until the transaction ends', async () => {
     const { holdfast } = await openProcess();
     const grant = await locks.acquire('b');
     void pause(300).then(grant.release);
@@ -375,7 +375,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual(['ann']);
   });
 
-  it("doesn't commit half of a call that the `withFence` callback didn't await", async () => {
+  it('prevents the commit if its `withLock` call is missing an `await`', async () => {
     const { holdfast, locks: own } = await openProcess();
     const transfer = (tx: pg.PoolClient) =>
       insert(tx, 'debit')
@@ -389,7 +389,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it("doesn't take more server locks when it's joined again", async () => {
+  it("doesn't add rows to pg_locks each time it's taken again", async () => {
     const { holdfast } = await openProcess();
     const count = 'select from pg_locks where pid = pg_backend_pid()';
     await holdfast.withLock('a', async (outer) => {
@@ -416,7 +416,7 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual(['debit', 'credit']);
   });
 
-  it("is rejected above `read committed`, in a transaction that Holdfast didn't start, and beyond 1,000 locks", async () => {
+  it("is rejected where it isn't supported, such as above `read committed` or beyond 1,000 locks", async () => {
     const [{ holdfast }, { holdfast: strict }] = await Promise.all([
       openProcess(),
       openProcess({ isolation: 'serializable' }),
@@ -439,7 +439,7 @@ describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
   const show = async (tx: pg.PoolClient, name: string) =>
     (await tx.query(`show ${name}`)).rows[0][name];
 
-  it("set the idle timeout to the call's TTL, or to the guard's by default", async () => {
+  it("set the idle timeout to the call's `ttl`, which defaults to the guard's `ttl`", async () => {
     const holdfast = await openHoldfast(admin, { ttl: '20s' });
     const read = (tx: pg.PoolClient) => show(tx, 'idle_in_transaction_session_timeout');
     expect(await holdfast.withLock('a', read)).toBe('20s');
@@ -485,7 +485,7 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     },
   );
 
-  it('logs a hint when an idle callback may be waiting for itself by using the pool instead of `tx`', async () => {
+  it('an idle callback gets a logged hint that it may be using the pool instead of `tx`', async () => {
     const pool = openPool(server.url);
     onTestFinished(() => pool.end());
     const controller = new AbortController();
@@ -511,7 +511,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     expect(await stale).toMatchObject({ code: 'unavailable' });
   });
 
-  it("terminates a stale holder's connection even with a short `waitTimeout`, but not for another backend's grant", async () => {
+  it("terminates a stale holder's connection, even with a short `waitTimeout`", async () => {
     const [{ holdfast, pool }, { holdfast: next }] = await Promise.all([
       openProcess(),
       openProcess(),
@@ -528,7 +528,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await next.withLock('a', insertAnn, { waitTimeout: '900ms' });
   });
 
-  it("times out in a deadlock between two processes' pools, and lets the other calls finish", async () => {
+  it("times out instead of hanging when two processes' pools are deadlocked on each other's locks", async () => {
     const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
     // Real processes couldn't see which of the other's calls holds the lock that they're waiting
     // for.
@@ -546,7 +546,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     expect(codes).toContain('deadline-exceeded');
   });
 
-  it('can be the next attempt of a scheduled run that timed out', async () => {
+  it("isn't blocked by the query of a scheduled run that timed out", async () => {
     const { holdfast } = await openProcess();
     let runs = 0;
     const job = (tx: pg.PoolClient) =>
@@ -607,7 +607,7 @@ describe.skipIf(!hasPostgres || process.platform === 'win32')('a frozen withLock
     ['lock-lost', 'a transaction lock', {}],
     ['lock-lost', 'a lease that has expired', { ttl: '2s' }],
     ['deadline-exceeded', 'a lease that it still holds', { ttl: '1m' }],
-  ])('gets %s with %s', async (code, name, options) => {
+  ])('fails with %s after resuming if it had %s', async (code, name, options) => {
     expect(await freeze(name, options)).toBe(code);
   });
 });

@@ -29,7 +29,7 @@ describe('SQLite', () => {
   });
 
   test.skipIf(!installed('strace')).each(['wal', 'delete'])(
-    'each step of an effect is on the disk before the next, with journal_mode = %s (needs strace)',
+    "an effect's state is synced to disk before it goes further, with journal_mode = %s (needs strace)",
     async (mode) => {
       const path = join(temporaryDirectory(), 'shop.db');
       connect(path).exec(`pragma journal_mode = ${mode}`).close();
@@ -61,7 +61,7 @@ describe('SQLite', () => {
     expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   });
 
-  test("rejects an async `store` before making the external call, and an async schedule when it's defined", async () => {
+  test('rejects async transaction callbacks up front, for both effects and schedules', async () => {
     await using holdfast = await createHoldfast(() => connect(':memory:'));
     const work = (async () => {}) as never;
     let calls = 0;

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { realClock } from '../../base/node/system.ts';
 import { GAP_MS, Pace } from './pace.ts';
 
-test('guards that commit back to back pause now and then for other writers, but not after every commit', async () => {
+test('back-to-back commits pause occasionally to let other writers in', async () => {
   let nowMs = 0;
   const gaps: number[] = [];
   onTestFinished(() => void vi.restoreAllMocks());

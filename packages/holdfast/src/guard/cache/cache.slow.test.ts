@@ -121,7 +121,7 @@ async function setUp(kind: string) {
   return { origin, agent, get: getPage, getWith, marks, caches };
 }
 
-it('a purge fails while a stalled cache could still store an old response that it received', async () => {
+it('a purge fails while a stalled cache might still store an outdated response', async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [], purgeTimeout: 1_500 });
   // Node.js would close the idle connection after about a second.
@@ -215,7 +215,7 @@ describe.each(Object.keys(CACHES))('the cache agent with a real %s (Debian)', (k
   });
 
   it.skipIf(!present)(
-    "rejects a refill from a lagging origin that's older than the last purge",
+    "rejects content from a lagging origin if it's older than the last purge",
     async () => {
       const { origin, agent, get } = await setUp(kind);
       origin.state.version = 33;
@@ -317,7 +317,7 @@ describe.each(Object.keys(CACHES))('the cache agent with a real %s (Debian)', (k
   });
 
   it.skipIf(!present)(
-    "doesn't cache a response that predates a second purge with the same token",
+    "doesn't cache a response that was fetched between two purges with the same token",
     async () => {
       const { origin, agent, get, caches } = await setUp(kind);
       const { state } = origin;
@@ -393,7 +393,7 @@ it('a purge is retried while a cache still serves content that has no token', as
   expect(purges).toBe(2);
 });
 
-it('several later holders can repeat the same purge', async () => {
+it("later holders can retry an earlier holder's purge by passing its token as `floor`", async () => {
   const agent = startAgent({ origin: 'http://127.0.0.1:1', caches: [] });
   await agent.purge({ ...held(7), sessionId: '7' }, '/page');
   for (const token of [8, 9])
@@ -459,7 +459,7 @@ it.skipIf(!installed('nginx'))(
   },
 );
 
-it("a cache is purged even if it doesn't respond when the agent checks the page", async () => {
+it("a cache still gets the purge if it doesn't respond to the agent's verification request", async () => {
   const url = await listen((request) => request.socket.destroy());
   let purges = 0;
   const caches = [{ url, purge: async () => void purges++ }];
@@ -518,8 +518,8 @@ it.each([
   expect((await fetch(url, { method: 'HEAD' })).status).toBe(passedOn);
 });
 
-describe('the control listener of the cache agent', () => {
-  it('responds with 204 to a purge, 409 and the high-water mark to a stale one, and 400 to an invalid one', async () => {
+describe("the cache agent's purge endpoint", () => {
+  it('responds with 204 to a valid token, 409 to a stale one, and 400 to a malformed one', async () => {
     const origin = await startOrigin();
     const agent = startAgent({ origin: origin.url, caches: [] });
     const url = await listen((request, response) => void agent.control(request, response));
@@ -569,7 +569,7 @@ it('forwards the conditional and method override headers of a write', async () =
   expect(await (await fetch(url, { method: 'POST', headers })).text()).toBe('* PUT');
 });
 
-it("can't be opened for a semaphore, because each permit would need its own floor", () => {
+it("the cache agent can't be opened for a semaphore", () => {
   const options = {
     lock: 'pages',
     kind: 'semaphore',
@@ -579,7 +579,7 @@ it("can't be opened for a semaphore, because each permit would need its own floo
   return expect(guardCache('http://127.0.0.1:1', options)).rejects.toThrow("can't protect pages");
 });
 
-it('serves ambiguous paths that an origin could treat as another page, but marks them `no-store`', async () => {
+it('serves an ambiguous path, such as /a/../page, with `no-store`', async () => {
   const origin = await startOrigin();
   const agent = startAgent({ origin: origin.url, caches: [] });
   const url = await listen((request, response) => void agent.serve(request, response));
@@ -595,7 +595,7 @@ it('serves ambiguous paths that an origin could treat as another page, but marks
   await expect(agent.purge(held(2), '/a/../page')).rejects.toThrow("doesn't need to be purged");
 });
 
-it('forwards the response to a query, even if its content predates a purge of the path', async () => {
+it("serves a URL with a query string, even if its content is older than the path's last purge", async () => {
   const origin = await listen((_, response) => response.setHeader('holdfast-token', '1').end('2'));
   const agent = startAgent({ origin, caches: [] });
   const url = await listen((request, response) => agent.serve(request, response));

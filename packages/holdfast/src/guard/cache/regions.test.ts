@@ -71,7 +71,7 @@ it('names the caches that have not confirmed a purge', async () => {
   ]);
 });
 
-it.each([null, 1.5, 'abc', 0])('rejects the floor %s before it stores anything', async (given) => {
+it.each([null, 1.5, 'abc', 0])('a purge rejects `floor: %s` up front', async (given) => {
   const floor = given as never;
   const refusal = { code: 'invalid-token' };
   const { agent, region } = await startRegion('east', [0]);
@@ -88,7 +88,7 @@ it.each([null, 1.5, 'abc', 0])('rejects the floor %s before it stores anything',
 });
 
 it.each([5, '5'])(
-  'accepts the floor %j, which is how a database driver may return a token',
+  'a purge accepts `floor: %j`, because database drivers return tokens as numbers or strings',
   async (floor) => {
     const { agent } = await startRegion('east', [0]);
     const admitted = agent.purge(GRANT, '/page', { floor: floor as never });
@@ -117,14 +117,14 @@ it('retries a purge until all caches have confirmed it', async () => {
   expect(await purgeRegions(GRANT, '/page', [region], { waitTimeout })).toEqual([]);
 });
 
-it('reports a region in which a newer purge came first', async () => {
+it('reports `stale-token` for a region that has already applied a newer purge', async () => {
   const { agent, region } = await startRegion('east', [0]);
   await agent.purge({ lock: 'page', token: 8 }, '/page');
   const [only] = await purgeRegions(GRANT, '/page', [region]);
   expect(only).toMatchObject({ error: { code: 'stale-token', details: { mark: 8 } } });
 });
 
-it('purges a page after a newer holder of the same lock has purged another one', async () => {
+it('an older holder can still purge a page after a newer holder has purged a different page', async () => {
   const options = { lock: 'pages', origin: 'http://127.0.0.1:1', caches: [] };
   const agent = new CacheAgent(new MemoryMarks(), options);
   await agent.purge({ lock: 'pages', token: 8 }, '/other');
@@ -138,7 +138,7 @@ it("rejects a region without caches, because it couldn't report any of them as u
   await expect(purgeRegions(GRANT, '/page', [region])).rejects.toThrow("doesn't list any caches");
 });
 
-it('purges the page "/", whose lock has a fixed name', async () => {
+it('purges the page "/" under the lock "(home)"', async () => {
   const { region } = await startRegion('east', [0]);
   const grant = JSON.stringify({ lock: '(home)', token: '7' });
   expect(await purgeRegions(grant, '/', [region])).toEqual([]);
@@ -173,7 +173,7 @@ function outboxes(): (regions: readonly CacheRegion[]) => PurgeOutbox {
   };
 }
 
-it('a stored purge is not replaced by one with a lower floor', async () => {
+it("a pending purge in the outbox isn't replaced by one with a lower `floor`", async () => {
   const { agent, region } = await startRegion('east', [0]);
   const open = outboxes();
   const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
@@ -206,7 +206,7 @@ it("a new outbox retries the purges that an earlier one didn't finish", async ()
   expect(await next.retry()).toEqual([]);
 });
 
-it('an outbox keeps a purge when an earlier one of the same page and grant is confirmed', async () => {
+it("confirming one purge doesn't remove a later purge of the same page from the outbox", async () => {
   const { agent, region } = await startRegion('east', [0]);
   const asked: (() => void)[] = [];
   const slow = createServer((request, response) => {
@@ -240,7 +240,7 @@ it('an outbox only keeps a purge as long as retrying it could help', async () =>
   expect(await connected.retry()).toEqual([]);
 });
 
-it('an outbox keeps a purge whose grant was rejected until a later holder retries it', async () => {
+it('a purge with an expired grant stays in the outbox until a later holder retries it', async () => {
   const { agent, region } = await startRegion('east', [0]);
   const outbox = outboxes()([region]);
   const refused = [{ error: { message: expect.stringContaining('no longer held') } }];
@@ -273,7 +273,7 @@ it("an outbox keeps a purge that's still unconfirmed after a retry with a new gr
   }
 });
 
-it("rejects a purge whose floor is higher than its grant's token", async () => {
+it("rejects a purge whose `floor` option is higher than its grant's token", async () => {
   const { agent } = await startRegion('east', []);
   const purge = agent.purge({ lock: 'page', token: 7 }, '/page', { floor: 8 });
   await expect(purge).rejects.toMatchObject({ code: 'invalid-argument' });

@@ -95,7 +95,7 @@ describe('a fenced directory', () => {
     expect(await readdir(join(root, '.holdfast/stage'))).toHaveLength(1);
   });
 
-  it('stops waiting for a paused writer of another file after a default timeout, `waitTimeout`, or `signal`', async () => {
+  it("doesn't wait forever for a paused process that's writing another file", async () => {
     const clock = new ManualClock();
     await using guard = await guardFiles(root, { lock: '{name}', clock });
     await guard.fence(held(1, 'known'));
@@ -140,7 +140,7 @@ describe('a fenced directory', () => {
     expect(statSync(join(root, '.holdfast')).mode & 0o077).toBe(0);
   });
 
-  it('has a mark for each permit of a semaphore', async () => {
+  it('keeps a separate high-water mark for each permit of a semaphore', async () => {
     const directory = await guardFiles(root, { lock: 'r', kind: 'semaphore' });
     await directory.withFence({ lock: 'r', kind: 'semaphore', slot: 1, token: 7 }, (dir) =>
       dir.write('a', 'x'),
@@ -201,7 +201,7 @@ describe('a fenced directory', () => {
       'commit',
       (directory, options) => directory.withFence(held(1), (dir) => dir.commit([], options)),
     ],
-  ])('accepts a token once with the rule `single-use`: %s', async (_, change) => {
+  ])('rejects a second %s with the same single-use token', async (_, change) => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await change(directory, { rule: 'single-use' });
     await expect(change(directory, { rule: 'single-use' })).rejects.toMatchObject({
@@ -210,7 +210,7 @@ describe('a fenced directory', () => {
     await change(directory, {});
   });
 
-  it('rejects a mistyped rule, and a single change instead of a list', async () => {
+  it("rejects a misspelled `rule`, or a `commit` argument that isn't an array", async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     const change: FileChange = { type: 'write', path: 'a', data: 'x' };
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
@@ -333,7 +333,7 @@ describe('a fenced directory', () => {
     await other!.close();
   });
 
-  it('fails a read with a grant when a newer holder has written', async () => {
+  it("rejects an older holder's read after a newer holder has written", async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(5), (dir) => dir.write('f', 'x'));
     await directory.withFence(held(5), (dir) => dir.read('f'));
@@ -343,7 +343,7 @@ describe('a fenced directory', () => {
     });
   });
 
-  it('accepts a grant without a write, and then rejects older holders', async () => {
+  it('rejects older holders after `fence`, even though nothing was written', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(5), (dir) => dir.write('f', 'x'));
     await directory.fence(held(6));
@@ -364,7 +364,7 @@ describe('a fenced directory', () => {
     });
   });
 
-  it('checks the grant of a commit without changes', async () => {
+  it('checks the token even if a commit has no changes', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
     await directory.withFence(held(34), (dir) => dir.commit([]));
     await expect(directory.withFence(held(33), (dir) => dir.commit([]))).rejects.toMatchObject({
@@ -424,7 +424,7 @@ describe('a fenced directory', () => {
     await directory.withFence(held(2), (dir) => dir.write('still', 'works'));
   });
 
-  it("rolls back a commit that can't be applied without blocking later commits, wherever it fails or crashes", async () => {
+  it("rolls back a commit that can't be applied, even after a crash in the middle of the rollback", async () => {
     const changes: FileChange[] = [
       { type: 'write', path: 'new', data: 'x' },
       { type: 'write', path: 'old', data: 'x' },
@@ -466,7 +466,7 @@ describe('a fenced directory', () => {
     }
   });
 
-  it("doesn't use up a token whose commit was rolled back, but rejects older tokens", async () => {
+  it('lets a single-use token try again after its commit was rolled back', async () => {
     let isBlocked = false;
     const onStep = (step: FileStep): void => {
       // A file can't replace this folder, so the commit can't be applied.
@@ -492,7 +492,7 @@ describe('a fenced directory', () => {
     expect(await content('a')).toBe('three');
   });
 
-  it("still rejects a writer that's older than a reader after rolling back a crashed process's commit", async () => {
+  it("doesn't forget a newer reader's token when it rolls back a crashed process's commit", async () => {
     const onStep = (step: FileStep): void => {
       if (step === 'marked') throw new Error('killed');
     };
@@ -534,7 +534,7 @@ describe('a fenced directory', () => {
     expect(await files()).toEqual(['a', 'b', 'c']);
   });
 
-  it('finishes the commit of a crashed writer before a read with a grant', async () => {
+  it("finishes a crashed writer's commit before the next holder reads", async () => {
     let isCrashing = false;
     const onStep = (step: FileStep): void => {
       if (isCrashing && step === 'marked') throw new Error('killed');
@@ -671,7 +671,7 @@ describe('a fenced directory', () => {
     expect(await readdir(join(root, '.holdfast/stage'))).toEqual([]);
   });
 
-  it('reports missing staged content as damage, not as applied', async () => {
+  it('reports `corrupt` if the staged files of an interrupted commit are missing', async () => {
     const crashing = await guardFiles(root, {
       lock: 'r',
       onStep: (step) => {

@@ -6,7 +6,7 @@ import { type GateHandle, openGate } from './gate.ts';
 const resource = 'door';
 const held = (token: number) => ({ lock: resource, token });
 
-test("fencing with a single-use token doesn't use it up", async () => {
+test("`rule: 'fence'` doesn't use up a single-use token", async () => {
   await using gate = await openGate(temporaryDirectory());
   const enter = (rule: 'fence' | 'single-use') =>
     gate.withFence(held(5), () => {}, { resource, rule });
@@ -15,7 +15,7 @@ test("fencing with a single-use token doesn't use it up", async () => {
   await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale-token' });
 });
 
-test('a newer holder stops an older callback between two steps, never in the middle of one', async () => {
+test('an older callback finds out about a newer holder when it calls `ensure()`', async () => {
   await using gate = await openGate(temporaryDirectory(), { drain: '10ms' });
   let newer: Promise<number> | undefined;
   const work = async (handle: GateHandle) => {

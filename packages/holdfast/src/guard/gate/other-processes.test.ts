@@ -96,7 +96,7 @@ const FULL = `
 `;
 
 describe('operations in several processes', () => {
-  it('finish before a newer token is accepted, and no older ones start while it waits', async () => {
+  it('finish before a newer token is accepted', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock });
     const other = await start(HOLDER);
@@ -112,7 +112,7 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('finish before a newer token is accepted, even if another guard already advanced the mark', async () => {
+  it('finish before a newer token is accepted, even if the high-water mark has already advanced', async () => {
     const clock = new ManualClock();
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
@@ -125,7 +125,7 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('are aborted along with local operations, even if another guard advanced the mark', async () => {
+  it('are aborted by a newer token, even if the high-water mark has already advanced', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100 });
     const other = await start(HOLDER);
@@ -145,7 +145,7 @@ describe('operations in several processes', () => {
     (await newer).leave();
   });
 
-  it('are aborted if they run longer than the drain, and stop blocking when their process dies', async () => {
+  it('are aborted if a newer token has waited for them longer than `drain`', async () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100, abortTimeout: 50 });
     const other = await start(HOLDER);
@@ -231,7 +231,7 @@ describe('operations in several processes', () => {
     (await turnstile.enter(held(36), 'r')).leave();
   });
 
-  it('count as finished even if their file is left behind, and the file is removed later', async () => {
+  it("don't block a newer token if they finished but failed to delete their file", async () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const folder = join(root, 'operations');
@@ -270,7 +270,7 @@ describe('operations in several processes', () => {
     other.close();
   });
 
-  it("can only start again with a token that isn't stale", async () => {
+  it('are rejected with an old token once another process has used a newer one', async () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     other.send(0);

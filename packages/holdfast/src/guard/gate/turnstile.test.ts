@@ -50,7 +50,7 @@ describe('the turnstile', () => {
     await turnstile.enter({ lock: 'another', token: 1 }, 'another');
   });
 
-  it("doesn't leak a listener on a hung operation for each request that gives up on it", async () => {
+  it("doesn't leak a listener each time a request gives up waiting for a hung operation", async () => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(held(33), 'r');
     const operations = (globalThis as Record<symbol, unknown>)[Symbol.for('holdfast.operations-1')];
@@ -65,7 +65,7 @@ describe('the turnstile', () => {
     older.leave();
   });
 
-  it('waits for the operations of other guards with the same marks', async () => {
+  it('waits for the operations of other guards that share its high-water marks', async () => {
     const root = mkdtempSync(join(tmpdir(), 'holdfast-turnstile-'));
     const memory = new MemoryMarks();
     for (const stores of [
@@ -84,7 +84,7 @@ describe('the turnstile', () => {
     rmSync(root, { recursive: true });
   });
 
-  it('waits for the operations of guards that reach the same marks through another path', async () => {
+  it('waits for the operations of guards that open the same mark store through another path', async () => {
     const root = mkdtempSync(join(tmpdir(), 'holdfast-turnstile-'));
     const [old, moved] = [join(root, 'old'), join(root, 'moved')];
     const clock = new ManualClock();
@@ -114,7 +114,7 @@ describe('the turnstile', () => {
     (await newer).leave();
   });
 
-  it('waits for the operations of guards under the same lock if only one of them names the lock', async () => {
+  it("waits for another guard's operations under the same lock, even if one guard omits the `lock` option", async () => {
     const [marks, clock] = [new MemoryMarks(), new ManualClock()];
     const byName = new Turnstile(marks, { clock });
     const named = new Turnstile(marks, { clock, lock: 'r' });
@@ -154,7 +154,7 @@ describe('the turnstile', () => {
     await expect(refused).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it("aborts older operations that don't finish in time, and rejects the newer one if they still don't", async () => {
+  it('aborts older operations that are still running after `drain`', async () => {
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(held(33), 'r');
     const newer = turnstile.enter(held(34), 'r');
@@ -180,7 +180,7 @@ describe('the turnstile', () => {
     await turnstile.enter(held(34), 'r');
   });
 
-  it('keeps older tokens out after a newer one has given up', async () => {
+  it('still rejects older tokens after a newer operation has given up waiting', async () => {
     const [old, young] = [held(33), held(34)];
     const { clock, turnstile } = setUp();
     const older = await turnstile.enter(old, 'r');
@@ -196,7 +196,7 @@ describe('the turnstile', () => {
     (await turnstile.enter(young, 'r', 'single-use')).leave();
   });
 
-  it('rejects further steps of an operation that has finished', async () => {
+  it('makes `ensure()` throw after the operation has finished', async () => {
     const { turnstile } = setUp();
     const { ensure, leave } = await turnstile.enter(held(33), 'r');
     ensure();

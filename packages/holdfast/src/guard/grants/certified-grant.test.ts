@@ -44,7 +44,7 @@ async function start() {
   return { clock, directory, group, locks, witnesses, open, read, guard: await open() };
 }
 
-test('withLock gets its grant certified, and its handle keeps working until a renewal fails', async () => {
+test("withLock keeps its grant certified until the witnesses can't be reached", async () => {
   const { guard, clock, group, read } = await start();
   const passLease = async () => {
     for (let i = 0; i < 120; i++) {
@@ -94,7 +94,7 @@ test('only accepts the exact grant that was certified', async () => {
   await guard.withFence(grant, write);
 });
 
-test('a certificate that expires in the middle of a commit changes nothing', async () => {
+test('a commit writes nothing if its certificate expires halfway through', async () => {
   const { open, read } = await start();
   const clock = new ManualClock();
   const guard = await open({ clock, onStep: () => clock.advance(11_000) });

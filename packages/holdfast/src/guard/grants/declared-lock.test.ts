@@ -71,7 +71,7 @@ const KINDS: Record<string, () => Act> = {
 };
 
 function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
-  it('only accepts grants for the lock that was declared first, and names that lock when it rejects others', async () => {
+  it('rejects a guard that declares a different lock for a resource than the first guard did', async () => {
     const act = start();
     await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 5 });
     const other = act({}, { lock: 'printer', token: 9 });

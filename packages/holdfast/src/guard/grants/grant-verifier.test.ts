@@ -37,7 +37,7 @@ describe('a grant verifier', () => {
     }
   });
 
-  it('only accepts a serialized grant if the guard or the call names a specific lock', async () => {
+  it('rejects a serialized grant unless the guard or the call names a specific lock', async () => {
     const received = { lock: 'seats/1', token: 5 };
     const live = { ...received, ensureHeld() {} };
     const enter = (grant: typeof received, declared?: string, lock?: string) =>
@@ -56,7 +56,7 @@ describe('a grant verifier', () => {
     expect(await enter(live, 'halls/{name}')).toBe('wrong-lock');
   });
 
-  it('names the holder that advanced the high-water mark', async () => {
+  it('names the newer holder when it rejects a stale token', async () => {
     const verifier = new GrantVerifier('test', {});
     const stale = (await verifier.verify(held(33), { resource: 'r' }))[0];
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };

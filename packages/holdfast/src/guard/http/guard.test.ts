@@ -107,7 +107,7 @@ const put = (url: string, token?: unknown, signal: AbortSignal | null = null): P
 const newGuard = (options = {}): HttpGuard => new HttpGuard(new MemoryMarks(), options);
 
 describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
-  it("gets its callback's result, while a rejected client gets the matching HTTP status", async () => {
+  it('runs for a valid token, and responds with the matching 4xx status otherwise', async () => {
     const url = await start(newGuard(), async ({ token, resource }) => `${resource} ${token}`);
     const answer = await put(url, '34');
     expect([answer.status, await answer.text()]).toEqual([200, 'r 34']);
@@ -128,7 +128,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
     await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
   });
 
-  it('responds with 409 when a newer holder arrives, and lets that holder in once the callback has stopped', async () => {
+  it('responds with 409 when a newer holder interrupts its callback', async () => {
     const url = await start(newGuard({ drain: 0 }), async ({ token, signal, ensure }) => {
       if (token !== 33) return 'done';
       begun.resolve();
@@ -332,7 +332,7 @@ describe('withFence', () => {
     }
   });
 
-  it('with the rule "single-use" runs once for each token', async () => {
+  it('rejects a second call with the same token if the rule is "single-use"', async () => {
     const guard = newGuard();
     const buy = () =>
       guard.withFence(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
@@ -340,7 +340,7 @@ describe('withFence', () => {
     await expect(buy()).rejects.toMatchObject({ code: 'stale-token', status: 409 });
   });
 
-  it("doesn't add new resource names to a large mark file, because a client may have made them up", async () => {
+  it('rejects new resource names once the high-water mark file is full, because clients can make them up', async () => {
     const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
     const marks = FileMarks.open(root);
     closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
@@ -390,7 +390,7 @@ describe('withFence', () => {
     await older;
   });
 
-  it('reports an unknown outcome when it rejects a step after the callback has started', async () => {
+  it('reports an unknown outcome if the token is found to be stale after the callback has started', async () => {
     const guard = newGuard({ drain: 0 });
     const marks = new MemoryMarks();
     const other = new HttpGuard(marks);
@@ -425,7 +425,7 @@ describe('withFence', () => {
     expect(rejectionOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
   });
 
-  it('aborts the remaining steps when one fails, before it lets newer holders in', async () => {
+  it("aborts its signal when the callback throws, so that leftover tasks can't write later", async () => {
     const guard = newGuard();
     const stored: string[] = [];
     const broken = new Error('broken');

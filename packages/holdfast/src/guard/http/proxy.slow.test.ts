@@ -128,7 +128,7 @@ describe('the reverse proxy', () => {
   });
 });
 
-it('a lock that protects all resources also protects the one with its own name', async () => {
+it('a guard with one lock shares its high-water mark across resources, even one named after the lock', async () => {
   const guard = guardWith({ lock: 'releases' });
   const enter = async (resource: string, token: number): Promise<void> => {
     const grant = JSON.stringify({ lock: 'releases', token });

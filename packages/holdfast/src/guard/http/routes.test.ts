@@ -23,7 +23,7 @@ describe('the routes of a proxy', () => {
     expect(new RouteTable(routes, 'r').find(request)?.resource).toBe('a');
   });
 
-  it('guard a path with a trailing slash if their pattern requires that slash', () => {
+  it('match a trailing slash if their pattern requires one', () => {
     const below = new RouteTable([{ path: /^\/orders\//, resource: 'orders' }], 'other');
     const find = (method: string, url: string, headers = {}): string | undefined =>
       below.find({ method, url, headers } as IncomingMessage)?.resource;
@@ -82,7 +82,7 @@ describe('the routes of a proxy', () => {
     expect(place('PURGE', '/login')).toBe('r');
   });
 
-  it("reject unmatched unsafe requests when resources come from the path, unless there's a default resource", () => {
+  it('reject a write that matches no route if other routes derive their resource from the path', () => {
     const orders = { path: /^\/orders\/(\d+)$/, resource: (match: RegExpExecArray) => match[1]! };
     const find = (method: string, url: string, routes: HttpRoute[], resource?: string) =>
       new RouteTable(routes, resource).find({ method, url, headers: {} } as IncomingMessage)
@@ -97,7 +97,7 @@ describe('the routes of a proxy', () => {
     expect(find('PUT', alias, [{ path: /^\/login$/, resource: false }])).toBe('http');
   });
 
-  it('allow an ambiguous path if no route for its method depends on the path', () => {
+  it("allow an ambiguous path if the path doesn't affect which resource is chosen", () => {
     const find = (method: string, url: string, routes: HttpRoute[]): string | undefined =>
       new RouteTable(routes, 'r').find({ method, url, headers: {} } as IncomingMessage)?.resource;
     const login: HttpRoute = { methods: ['POST'], path: /^\/login$/, resource: false };
@@ -119,7 +119,7 @@ describe('the routes of a proxy', () => {
     expect(() => find(/^\/([^/]+)/)).toThrow(AMBIGUOUS);
   });
 
-  it('reject a request whose path and destination are different resources', () => {
+  it('reject a request whose path and Destination header map to different resources', () => {
     const find = (routes: RouteTable, url: string, destination: string): string | undefined => {
       const request: unknown = { method: 'COPY', url, headers: { destination } };
       return routes.find(request as IncomingMessage)?.resource;
@@ -135,7 +135,7 @@ describe('the routes of a proxy', () => {
     expect(() => copy('/db/a', 'b')).toThrow(AMBIGUOUS);
   });
 
-  it("only exempt a path if it also matches before it's normalized", () => {
+  it("don't apply `resource: false` to a path that matches only after normalization", () => {
     const routes = new RouteTable([{ path: /^\/(login|@me|logout\/?)$/, resource: false }], 'r');
     const find = (url: string): string | undefined =>
       routes.find({ method: 'POST', url, headers: {} } as IncomingMessage)?.resource;

@@ -114,7 +114,7 @@ describe.each<[string, typeof inHandler]>([
     await older;
   });
 
-  it('fences a read that presents just a token number', async () => {
+  it('fences off older holders after a read whose header is just a token number', async () => {
     const url = await start(storage());
     const { headers } = await fetch(`${url}/list`, { headers: { 'holdfast-token': '2' } });
     expect(headers.get('holdfast-fenced')).toBe('2');
@@ -123,7 +123,7 @@ describe.each<[string, typeof inHandler]>([
     );
   });
 
-  it('reports each rejection once, and pins one backend ID for all resources', async () => {
+  it('calls `onReject` once for each rejected request', async () => {
     const refused: string[] = [];
     const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const hanging = storage(() => {
@@ -168,7 +168,7 @@ describe.each<[string, typeof inHandler]>([
   });
 });
 
-it('a read on any path through a proxy fences older holders without using up a single-use token', async () => {
+it("a read through a proxy doesn't use up a single-use token", async () => {
   const routes = [{ path: /^\/list$/, resource: 'list', rule: 'single-use' }] as const;
   const service = await guardedService(await behindProxy(storage(), { routes }));
   await service.withFence(held(2), (send) => send('/search?q=milk'));
@@ -229,7 +229,7 @@ describe("a holder's fetch", () => {
     ['rejected', read],
     ['unknown', write('A')],
   ])(
-    'has the outcome %s after a rejection, depending on whether the callback had already written',
+    'reports the outcome %s for a stale token, depending on whether an earlier request wrote anything',
     async (outcome, first) => {
       const service = await guardedService(await inHandler(storage()));
       const work = service.withFence(held(1), async (send) => {

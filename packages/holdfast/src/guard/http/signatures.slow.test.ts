@@ -125,7 +125,7 @@ test.each([false, true])(
   30_000,
 );
 
-test("replaying a threshold certificate doesn't make the guard run the slow check", async () => {
+test("an altered or expired request doesn't trigger the slow check of its threshold certificate", async () => {
   const { guard, guardClock, open, sign } = await start({ isThreshold: true });
   const request = await sign();
   using checks = vi.spyOn(Worker.prototype, 'postMessage');
@@ -139,7 +139,7 @@ test("replaying a threshold certificate doesn't make the guard run the slow chec
   expect(checks).toHaveBeenCalledTimes(1);
 }, 30_000);
 
-test('rejects a plain grant, a token, a certificate alone, or a signature from another key', async () => {
+test("rejects a request that isn't signed with the key in its certificate", async () => {
   const { guard, grant, sign, acquire } = await start();
   const { certificate } = grant.certification!;
   for (const text of ['', `${grant}`, `${grant.token}`, certificate]) {
@@ -191,7 +191,7 @@ test("an altered or redirected request is rejected, and doesn't use up its seque
   ).toBe('paid');
 });
 
-test('rejects a replayed request after a renewal, at another resource, and after the next holder', async () => {
+test('rejects a replayed request, even after a renewal or at another resource', async () => {
   const { open, sign, clock, grant, acquire } = await start();
   const guard = await open({ lock: 'a' });
   const [request, withheld] = [await sign(), await sign()];
@@ -268,7 +268,7 @@ test("checks the certificate's expiry both before and during an upload", async (
   expect([await stalled, await send(guard, request)]).toEqual([EXPIRED, EXPIRED]);
 });
 
-test("a request that's waiting for an earlier holder has used up its sequence number, and no longer expires", async () => {
+test("a signed request doesn't expire while it's waiting for an earlier holder", async () => {
   const { open, sign, guardClock, grant, acquire } = await start();
   const guard = await open({ drain: '1m' });
   const [begun, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
@@ -301,7 +301,7 @@ test('a revoked holder is rejected, and the rejection is reported', async () => 
   expect(reported).toEqual(['permission-denied']);
 });
 
-test('a guard without witnesses accepts replays, but rejects everything once its marks were used with witnesses', async () => {
+test('a guard without witnesses rejects every request once a guard with witnesses has used its mark store', async () => {
   const { guard, open, sign, grant } = await start();
   const plain = await open({ witnesses: undefined, origin: undefined });
   const show = (text: unknown) =>

@@ -165,7 +165,7 @@ describe.each(['DELETE', 'POST'])('when the network fails during a %s', (method)
   });
 
   it.skipIf(process.platform !== 'linux')(
-    'its connection survives a short outage, but not a reboot',
+    'TCP keep-alive waits long enough for the connection to survive a short outage',
     async () => {
       const { port } = await begin({}, 100_000);
       // By default, Node.js would start keep-alive probes after 1 s (or never), and give up 10 s
@@ -222,7 +222,7 @@ describe('a response that never ends', () => {
     expect(open.size).toBe(0);
   });
 
-  it('is cut off before the newer request gives up', async () => {
+  it('is cut off before a request with a newer token times out waiting for it', async () => {
     const clock = new ManualClock();
     const [url] = await endless(clock);
     await begin(url, 'POST');

@@ -56,7 +56,7 @@ const fail = (call: string, error: string, at: number): readonly string[] => [
   ...['-e', `trace=${call}`, '-e', `inject=${call}:error=${error}:when=${at}`],
 ];
 
-describe.skipIf(locate('strace') === undefined)('marks on a disk that fails once', () => {
+describe.skipIf(locate('strace') === undefined)('a mark store on a disk that fails once', () => {
   it('reports the outcome of a failed sync as unknown, and continues to work', async () => {
     const said = raise([1, 2, 3, 4], fail('fdatasync', 'EIO', 2));
     expect(said).toEqual([

@@ -31,7 +31,7 @@ test("a rewritten file is closed and removed if it can't replace the old one", a
   rmSync(root, { recursive: true });
 });
 
-test("a mark file is up to date while it's missing, and again after a refresh skips an incomplete line", async () => {
+test('`isCurrent` is true again after `refresh` skips an incomplete line', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const file = new MarkFile(root);
   expect(file.isCurrent).toBe(true);
@@ -44,7 +44,7 @@ test("a mark file is up to date while it's missing, and again after a refresh sk
   rmSync(root, { recursive: true });
 });
 
-test("outdated lines don't count toward the file's size, and are removed once they're more than half of it", async () => {
+test('a mark file is compacted as outdated lines pile up', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader] = [new MarkFile(root), new MarkFile(root)];
   const text = 'x'.repeat(10_000);
@@ -66,7 +66,7 @@ test("outdated lines don't count toward the file's size, and are removed once th
   rmSync(root, { recursive: true });
 });
 
-test('reads the file before taking the lock, and only new lines afterward', async () => {
+test('`refresh` picks up the commits that were made after `readAhead`', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
   const [file, reader] = [new MarkFile(root), new MarkFile(root)];
   const large = 'x'.repeat(100_000);
@@ -85,7 +85,7 @@ test('reads the file before taking the lock, and only new lines afterward', asyn
 });
 
 test.runIf(existsSync('/proc/self/fd'))(
-  'a table reads its file while another process holds the lock',
+  "a mark table starts reading its file while it's waiting for another process's lock",
   async () => {
     const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
     const holder = MarkTable.open(root, systemClock);
@@ -111,7 +111,7 @@ test.each([
   ['truncated', 'refresh'],
   ['truncated', 'commit'],
 ])(
-  "a file that is %s before a %s is still reported as corrupt, even if it's restored",
+  "a mark file that's %s before a %s stays corrupt, even after an older copy is restored",
   async (damage, step) => {
     const root = mkdtempSync(join(tmpdir(), 'holdfast-mark-file-'));
     const [file, path] = [new MarkFile(root), join(root, 'marks')];

@@ -132,7 +132,7 @@ describe('stored high-water marks', () => {
     }
   });
 
-  it("pin one backend ID, even for resources that they haven't seen", async () => {
+  it("reject a second backend's grant, even for a new resource", async () => {
     for (const store of [new MemoryMarks(), FileMarks.open(fresh())]) {
       const onReject = vi.fn();
       const raise = (backendId: string, name: string) =>
@@ -145,7 +145,7 @@ describe('stored high-water marks', () => {
     }
   });
 
-  it("are pruned and replaced by one lower bound, unless they're in use or ahead of the clock", async () => {
+  it('are pruned when unused, and their old tokens are still rejected', async () => {
     const root = fresh();
     const marks = FileMarks.open(root, { markRetention: '4d' });
     const raise = (token: number, name: string, day: number) =>
@@ -293,7 +293,7 @@ async function raised(): Promise<{ root: string; file: string; text: string }> {
 }
 
 describe('a mark file', () => {
-  it('only loses its last line when a crash truncates it at any byte', async () => {
+  it('loses at most its last line when a crash interrupts a write', async () => {
     const { root, file, text } = await raised();
     const last = text.lastIndexOf('\n', text.length - 2) + 1;
     for (let at = last; at < text.length; at++) {

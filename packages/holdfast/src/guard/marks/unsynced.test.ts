@@ -41,7 +41,7 @@ test("a high-water mark that another process wrote isn't used until it's durable
   rmSync(root, { recursive: true });
 });
 
-test('a transaction that continues after a failed sync neither hides nor erases earlier marks', async () => {
+test("a failed sync doesn't lose earlier high-water marks, even if the transaction ignores the error", async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-unsynced-'));
   onTestFinished(() => rmSync(root, { recursive: true }));
   const table = MarkTable.open(root);

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest';
 import { addNumber, type UsedNumbers } from './used-numbers.ts';
 
-test('the replay window stays small, and only rejects numbers that were seen or are 1,024 behind', () => {
+test("the replay window rejects a sequence number only if it's a duplicate or at least 1,024 behind", () => {
   const grant = { resource: 'a', token: 1, holder: undefined };
   const scattered = Array.from({ length: 2_000 }, (_, i) => 1 + i + ((i * i * 31) % 1_201));
   const far = 10 ** 14;

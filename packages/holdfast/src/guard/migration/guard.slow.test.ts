@@ -142,7 +142,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
       });
     });
 
-    test("a migrator doesn't start if its role can't terminate the old connections, but the next one can", async () => {
+    test("a migrator doesn't start if its role can't terminate the previous migrator's connections", async () => {
       const old = await open((await nextMigrator()).url);
       const asOther = { ...database, url: database.url.replace('migrator', 'other') };
       await expect(nextMigrator({}, asOther)).rejects.toMatchObject({ code: 'permission-denied' });
@@ -185,7 +185,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer', 'openssl'))(
     });
 
     test.each(['transaction', 'session'] as const)(
-      "a pooler is only accepted if it's declared and in session mode: %s",
+      'a pooler is accepted only in session mode and with `hasSessionProxy`: %s',
       async (poolMode) => {
         const { url, stop } = await startPgBouncer(server, { poolMode });
         onTestFinished(stop);

@@ -57,7 +57,7 @@ describe('the object store guard', () => {
     ).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('accepts a grant without a write, and then rejects older holders', async () => {
+  it("rejects older holders after a newer holder has read, even if the object doesn't exist yet", async () => {
     const guard = await open();
     await guard.withFence(held(33), (objects) => objects.write('f', 'one'));
     await guard.withFence(held(34), (objects) => objects.read('f'));
@@ -135,7 +135,7 @@ describe('the object store guard', () => {
     expect([...server.objects.keys()]).toEqual(before);
   });
 
-  it('detects a change even if the old content comes back (ABA), because pointer ETags never repeat', async () => {
+  it('never reuses an ETag for an object, even if its old content comes back (ABA)', async () => {
     const guard = await open();
     for (const content of ['A', 'B', 'A'])
       await guard.withFence(held(5), (objects) => objects.write('f', content));
@@ -224,7 +224,7 @@ describe('the object store guard', () => {
     expect(await text(guard, 'f')).toBe('2');
   });
 
-  it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
+  it.each(['', 'W/"1"'])("rejects a write if the object's ETag is %j", async (etag) => {
     const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
     await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     const unsuitable = { code: 'unsupported', outcome: 'rejected' };
@@ -407,7 +407,7 @@ describe('the object store guard', () => {
       expect([...server.objects.keys()]).toHaveLength(3);
     });
 
-    it("reports an unknown outcome when competing writes overflow the pointer's history", async () => {
+    it('reports an unknown outcome if too many other writes came in between to tell whether it was applied', async () => {
       const [guard, other] = [await openBehindProxy(), await open()];
       meanwhile = async () => {
         for (let i = 0; i < 65; i++)
@@ -510,7 +510,7 @@ describe('the object store guard', () => {
     });
   });
 
-  it('rejects a different lock for an object, even with another prefix or URL', async () => {
+  it('rejects a second lock for the same object, even from a guard with another prefix or URL', async () => {
     const url = server.url;
     const first = await guardObjects({ url }, { lock: 'a/{name}' });
     await first.withFence({ lock: 'a/eu/f', token: 5 }, (objects) =>

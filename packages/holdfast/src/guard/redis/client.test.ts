@@ -40,13 +40,13 @@ it.each([
   expect(sent.at(-1)).toEqual(['DEL', sent.at(-2)![3]]);
 });
 
-it("a replica is rejected with the script's error, not the cleanup's", async () => {
+it('opening a read-only replica reports READONLY, even if the cleanup fails too', async () => {
   const { send } = prepared([], { EVALSHA: 'NOSCRIPT', EVAL: 'READONLY', DEL: 'cleanup' });
   const failure = { code: 'unavailable', message: 'The Redis request failed: READONLY' };
   await expect(guardRedis(send)).rejects.toMatchObject(failure);
 });
 
-it('a failed fence has the outcome `rejected`', async () => {
+it('`fence` has the outcome `rejected` after a connection error', async () => {
   const failing: Record<string, string> = {};
   const guard = await guardRedis(prepared(CORRECT, failing).send);
   failing.EVALSHA = 'ECONNRESET';

@@ -83,7 +83,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await markOf(guard.fence)).toBe(Number.MAX_SAFE_INTEGER);
   });
 
-  it('runs the commands as they were when `run` was called', async () => {
+  it("isn't affected if the command list is modified after `run` was called", async () => {
     const [commands, keys] = [[['SET', '{r}', 'paid']], ['{r}']];
     const run = guard.withFence(
       held(7),
@@ -140,7 +140,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBeNull();
   });
 
-  it('runs more commands than a function can have arguments', async () => {
+  it('runs 50,000 commands in one call', async () => {
     const commands = Array.from({ length: 50_000 }, () => ['INCR', '{r}']);
     await runWith(guard, held(7), { keys: ['{r}'], commands });
     expect(await client.get('{r}')).toBe('50000');
@@ -183,7 +183,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
 
   const count = { keys: ['{r}'], commands: [['INCR', '{r}']] };
 
-  it('executes each of many runs once, even if all their responses are lost', async () => {
+  it('executes 100 concurrent `run` calls once each, even if the client sends all of them twice', async () => {
     const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) await send();
@@ -196,7 +196,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('100');
   });
 
-  it('recognizes a retried run after many runs by another guard', async () => {
+  it('detects a resent `run` call, even after another guard has made 100 calls', async () => {
     const repeating = await guardRedis(async ([command, ...words]) => {
       const send = () => client.call(String(command), ...words);
       if (words.includes('INCR')) {
@@ -222,7 +222,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     return { recorded, copies };
   };
 
-  it('rejects a duplicate that arrives after any number of later runs', async () => {
+  it('rejects a delayed duplicate of a `run` call, no matter how many calls came after it', async () => {
     const { recorded, copies } = await openRecorded();
     for (let i = 0; i < 100; i++) await runWith(recorded, held(5), set(String(i)));
     for (const arrive of copies) expect(await arrive()).toEqual([3]);
@@ -232,7 +232,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     );
   });
 
-  it('rejects an abandoned run that arrives after a later one', async () => {
+  it('rejects a `run` call that the client gave up on if it arrives after a later call', async () => {
     const { recorded, copies } = await openRecorded(1);
     const lost = runWith(recorded, held(5), set('lost'));
     await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
@@ -241,7 +241,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('later');
   });
 
-  it('still executes a run that later runs have overtaken', async () => {
+  it('still executes a delayed `run` call after later calls have overtaken it', async () => {
     let release = (): void => {};
     const delayed = new Promise<void>((resolve) => {
       release = resolve;
@@ -257,7 +257,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await first).toEqual(['OK']);
   });
 
-  it('prunes the run records of guards that have been idle for more than an hour', async () => {
+  it('prunes the deduplication records of guards that have been idle for more than an hour', async () => {
     const mark = 'holdfast:mark:{r}';
     const runWithClock = async (aheadMs: number): Promise<void> => {
       const clock = { ...systemClock, wall: () => Date.now() + aheadMs };
@@ -281,7 +281,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await runLists()).not.toContain(first);
   });
 
-  it('prunes a large number of run records a few at a time', async () => {
+  it('prunes a large number of deduplication records a few at a time', async () => {
     const mark = 'holdfast:mark:{r}';
     const old = Array.from({ length: 2_000 }, (_, i) => [`runs:${i}`, '1 1 1']);
     await client.hset(mark, Object.fromEntries(old));
@@ -356,7 +356,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(write).rejects.toThrow('only allows reading');
   });
 
-  it("prunes high-water marks to one lower bound, unless they're in use or ahead of the clock", async () => {
+  it('still rejects an old token after pruning its high-water mark', async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const { fence } = await guardRedis(client, { markRetention: '4s', clock });
     for (const [lock, token] of Object.entries({ busy: 3, idle: 9, lower: 7, invented: 2 ** 52 }))
@@ -374,7 +374,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await fence({ lock: 'idle', token: 10 });
   });
 
-  it('keeps a mark that a guard without `markRetention` uses', async () => {
+  it("doesn't prune a high-water mark that's used by a guard without `markRetention`", async () => {
     const clock = new ManualClock({ wallMs: Date.now() });
     const { fence } = await guardRedis(client, { markRetention: '4s', clock });
     await fence(held(5));
@@ -414,7 +414,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     await expect(entry).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 
-  it("rejects a grant from another backend, for any of a semaphore's permits", async () => {
+  it("rejects a second backend's grant, even for a different permit of a semaphore", async () => {
     const permits = await guardRedis(client, { kind: 'semaphore' });
     const show = (slot: number, backendId: string): Promise<unknown> =>
       runWith(permits, { kind: 'semaphore', slot, backendId, ...held(5) }, set(backendId));
@@ -425,7 +425,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await markOf(permits.fence, { kind: 'semaphore', slot: 2 })).toBe(0);
   });
 
-  it('rejects a handle for several locks once any of them has a newer holder', async () => {
+  it('rejects `run` under a grant for several locks once any of them has a newer holder', async () => {
     const late = guard.withFence(
       { lock: ['a', 'b'], token: 5 },
       async (redis) => {
@@ -442,7 +442,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('x')).toBeNull();
   });
 
-  it('clears any expiry from its marks on the next run, even with the same token', async () => {
+  it('removes any expiry from a high-water mark on the next `run`, even with the same token', async () => {
     const permits = await guardRedis(client, { kind: 'semaphore', lock: 'pool' });
     const grant = {
       kind: 'semaphore',
@@ -459,7 +459,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await Promise.all(marks.map((mark) => client.ttl(mark)))).toEqual([-1, -1]);
   });
 
-  it('rejects an older holder, even if only one of two guards names the lock', async () => {
+  it("shares a lock's high-water mark between guards with and without the `lock` option", async () => {
     const named = await guardRedis(client, { lock: 'r' });
     const write = set('named');
     await runWith(named, held(6), write);

@@ -7,7 +7,7 @@ import { connect } from '../../client/client.ts';
 import { guardRedis } from './guard.ts';
 
 test.skipIf(!installed('redis-server'))(
-  'the guard warns once if the locks are in Redis',
+  'the guard warns once if the locks are stored in Redis too',
   async () => {
     await using server = await startRedis();
     await using elsewhere = await connect('memory:');

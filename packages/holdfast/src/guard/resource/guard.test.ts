@@ -24,7 +24,7 @@ test("a single-use token can write once, and a reader can't write at all", async
   });
 });
 
-test('a grant from another backend is rejected, even for a name without a mark', async () => {
+test("a second backend's grant is rejected, even for a lock that has no high-water mark yet", async () => {
   const store = new Map<string, string>();
   const fence = async (marks: readonly MarkCheck[]) => {
     for (const { key, raise } of marks) store.set(key, raise(store.get(key)));

@@ -87,7 +87,7 @@ describe('the stream guard', () => {
   });
 
   it.each(['abort', 'drain'] as const)(
-    'with %s, cuts off a long chunk at a frame boundary',
+    "with `onNewer: '%s'`, cuts off the older client at a frame boundary",
     async (onNewer) => {
       const device = new SlowDevice();
       device.hold = true;
@@ -136,7 +136,7 @@ describe('the stream guard', () => {
     expect(device.taken).toBe('one\none\n');
   });
 
-  it("tells current and later clients why the device failed, and doesn't advance the high-water mark", async () => {
+  it('tells current and later clients why the device failed', async () => {
     const [device, marks] = [new SlowDevice(), new MemoryMarks()];
     const { connect } = await start(device, {}, marks);
     const client = await connect('holdfast 5\n');
@@ -169,7 +169,7 @@ describe('the stream guard', () => {
     await expect.poll((await connect('holdfast 5\n')).heard).toMatch(/^stale: [^\n]*\n$/);
   });
 
-  it("serves a holder's connections in order, even if the first one waits for the mark", async () => {
+  it("serves a holder's connections in order, even if the first one's token check is slow", async () => {
     const [device, marks, stored] = [
       new SlowDevice(),
       new MemoryMarks(),
@@ -270,7 +270,7 @@ describe('the stream guard', () => {
     expect(keepAliveMs(port)).toBeGreaterThan(0);
   });
 
-  it('serves the newest token, closes the older connection, and then rejects its token', async () => {
+  it('disconnects the older client when a newer token arrives', async () => {
     const device = new SlowDevice();
     const { connect } = await start(device);
     const older = await connect('holdfast 33 worker-1\n');

@@ -50,7 +50,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   ])('%s', (_, library, options) => {
     const create = (client = newClient()) => new library.default([client], { ...TRY, ...options });
 
-    test("acquiring a held lock throws redlock's errors, and a lock can only be released once", async () => {
+    test('acquiring a held lock throws the same errors as redlock', async () => {
       const redlock = create();
       const emitted: Error[] = [];
       redlock.on('error', (error) => emitted.push(error));
@@ -172,7 +172,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       await redlock.acquire(['a'], LONG_MS);
     });
 
-    test('after a flush, `using` aborts and a release fails', async () => {
+    test('after FLUSHALL, `using` aborts its signal and `release` fails', async () => {
       await using own = await startRedis();
       const client = newClient(own.port);
       const redlock = create(client);
@@ -218,7 +218,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await third.release();
   });
 
-  test('a waiter keeps its place in the queue of `locks.withLock` for longer than its TTL', async () => {
+  test("a waiter keeps its place in the queue, even if it waits longer than its lock's duration", async () => {
     await using locks = await connect(newClient(server.port, 'queue:'));
     const first = await locks.acquire('a');
     const second = new Redlock([newClient(server.port, 'queue:')]).acquire(['a'], 700, WAIT);
@@ -269,7 +269,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(requests.mock.calls.length).toBeLessThanOrEqual(6);
   });
 
-  test("an extension overtakes a burst of calls, and waiters don't hold up other locks", {
+  test("`extend` doesn't wait behind a burst of `acquire` calls", {
     concurrent: false,
   }, async () => {
     const redlock = new Redlock([newClient()], WAIT);
@@ -310,7 +310,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all([both.release(), ...workers]);
   }, 20_000);
 
-  test('a call for several resources steps out of the queues so that a nested lock can proceed', async () => {
+  test("a waiting call for several resources doesn't deadlock with a nested lock on one of them", async () => {
     const redlock = new Redlock([newClient()], WAIT);
     const outer = await redlock.acquire(['a'], LONG_MS);
     const next = redlock.using(['a'], LONG_MS, async () => {});
@@ -367,7 +367,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await redlock.acquire(['b'], LONG_MS, WAIT);
   }, 20_000);
 
-  test("an unreleased lock doesn't stay on the heap or keep its own session", {
+  test("unreleased locks don't leak memory or sessions", {
     concurrent: false,
   }, async () => {
     const redlock = new Redlock([newClient()]);
@@ -396,7 +396,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     await Promise.all(Array.from({ length: 12 }, check));
   });
 
-  test('an uncontended lock takes two calls, a contended one only a few, and neither leaves a session', async () => {
+  test('acquiring and releasing a lock takes only a few Redis calls, even under contention', async () => {
     await using own = await startRedis();
     const client = newClient(own.port, '');
     const redlock = new Redlock([client], WAIT);
@@ -415,7 +415,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(fields.filter((field) => /^[scq]/.test(field))).toEqual([]);
   });
 
-  test("a broken lock can't be released or extended, but its neighbor can", async () => {
+  test("a force-released lock can't be released or extended, but the client's other locks can", async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
@@ -429,7 +429,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect((await locks.backend.queues({ prefix: '', limit: 9 })).items).toEqual([]);
   });
 
-  test('in a new epoch, a release fails but still frees its lock, and not its neighbor', async () => {
+  test('after the backend starts a new epoch, `release` fails but still frees its own lock', async () => {
     const client = newClient();
     const redlock = new Redlock([client]);
     await using locks = await connect(client);
@@ -458,7 +458,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     expect(await locks.tryAcquire('a')).toBeUndefined();
   });
 
-  test("the pause after data loss isn't misreported as a held lock", async () => {
+  test('the waiting period after Redis loses its data is reported as `unavailable`, not as a held lock', async () => {
     const redlock = new Redlock([newClient(server.port, '')], { backend: { prefix: 'lost' } });
     await redlock.acquire(['a'], LONG_MS);
     await server.command('DEL', '{lost}:data');
@@ -469,7 +469,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
     }
   });
 
-  test("the pause after data loss covers a lock's extended duration", async () => {
+  test('after Redis loses its data, no lock is granted until the longest extended lock would have expired', async () => {
     const redlock = new Redlock([newClient(server.port, '')], {
       ...TRY,
       backend: { prefix: 'long' },

@@ -64,7 +64,7 @@ test('a query shows only the locks of its namespace', async () => {
   });
 });
 
-test("a query times out if the backend doesn't respond, even behind a request", async () => {
+test("`query` times out if the backend doesn't respond, even while a `request` is pending", async () => {
   const { locks, link, finish } = await setUp();
   const { request, query } = webLocks(locks);
   link.inject(() => NEVER_ARRIVES);

@@ -63,7 +63,7 @@ function setUp() {
   };
 }
 
-test('a burst can take longer than the default timeout, as long as the queue keeps moving', async () => {
+test("a burst of calls doesn't time out as long as the queue keeps moving", async () => {
   const { clock, requests, ends, start, pass } = setUp();
   await start(3_200);
   expect(requests).toHaveLength(32);
@@ -75,7 +75,7 @@ test('a burst can take longer than the default timeout, as long as the queue kee
 test.each([
   ['stops responding', undefined],
   ['drops every connection', 'fail'],
-] as const)('all the calls fail one minute after the database %s', async (_, action) => {
+] as const)('queued calls fail one minute after the database %s', async (_, action) => {
   const { ends, start, pass } = setUp();
   await start(1_000);
   await pass(5, 'respond');
@@ -123,7 +123,7 @@ test("a worker's statements don't wait behind a burst of calls", async () => {
   expect(requests).toHaveLength(34);
 });
 
-test('a different kind of call takes turns with a burst instead of waiting behind it', async () => {
+test("a different statement doesn't wait behind a burst of identical ones", async () => {
   const { requests, start, pass } = setUp();
   await start(1_000);
   await start(1, {}, READ);

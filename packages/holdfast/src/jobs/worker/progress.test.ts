@@ -20,15 +20,18 @@ function failAfter(start: Row, lastPage: number): Row {
   return { ...row, failures: row.failures + 1 };
 }
 
-it.for([1, 128, 129, 1_000])('counts every error of a handler that repeats %i pages', (pages) => {
-  let row: Row = NEW_JOB;
-  for (let attempt = 1; attempt <= 4; attempt++) {
-    row = failAfter(row, pages);
-    expect(row.failures).toBe(attempt);
-  }
-});
+it.for([1, 128, 129, 1_000])(
+  'counts each failure that follows the same %i checkpoints',
+  (pages) => {
+    let row: Row = NEW_JOB;
+    for (let attempt = 1; attempt <= 4; attempt++) {
+      row = failAfter(row, pages);
+      expect(row.failures).toBe(attempt);
+    }
+  },
+);
 
-it.for([1, 128, 1_000])('resets the count when a handler gets past page %i', (pages) => {
+it.for([1, 128, 1_000])('resets the failure count after progress past checkpoint %i', (pages) => {
   const stuck = failAfter(failAfter(NEW_JOB, pages), pages);
   expect(failAfter(stuck, pages + 1).failures).toBe(1);
 });

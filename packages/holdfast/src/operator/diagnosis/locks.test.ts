@@ -15,7 +15,7 @@ const texts = async ({ context }: LockClient) =>
   (await survey(context)).findings.map(({ text }) => text);
 const leave = (waiting: Promise<unknown>): void => void waiting.catch(() => {});
 
-test('a cycle of waiters is reported as a possible deadlock after 5 s, but a chain only as a long wait', async () => {
+test('a cycle of waiters is reported as a possible deadlock after 5 s', async () => {
   const { locks, other, pass } = await setUp();
   await Promise.all([locks.acquire('a'), other.acquire('b')]);
   leave(locks.acquire('b'));
@@ -35,7 +35,7 @@ test('a cycle of waiters is reported as a possible deadlock after 5 s, but a cha
   ]);
 });
 
-test("doesn't report a deadlock for candidates, a permit that will be freed, or a wait that predates the hold", async () => {
+test("harmless cycles, such as between election candidates, aren't reported as deadlocks", async () => {
   const { locks, other, pass } = await setUp();
   await Promise.all([locks.election('x').campaign(), other.election('y').campaign()]);
   leave(locks.election('y').campaign());
@@ -61,7 +61,7 @@ test("doesn't report a deadlock for candidates, a permit that will be freed, or 
   expect(await texts(second.locks)).toEqual([]);
 });
 
-test("a lock is reported as hot based on all clients' waits, while uncontended locks and idle clients aren't reported", async () => {
+test('a lock is reported as hot based on the wait times of all its clients', async () => {
   const { locks, other, pass, clock, backend } = await setUp();
   const work = async (client: LockClient, name: string): Promise<void> => {
     while (clock.now() < 7_000) await client.withLock(name, () => sleep(clock, 100));
@@ -129,7 +129,7 @@ test('an interrupted run that no process takes over makes its schedule overdue',
   expect(await texts(locks)).toEqual(['"bill" is due, and no process has started it']);
 });
 
-test('a schedule whose last run failed is failing, and one without a process is overdue', async () => {
+test("a schedule is reported if its last run failed, or if no process starts a run that's due", async () => {
   const { locks, other, pass, finish } = await setUp();
   let runs = 0;
   other.schedule('bill', '* * * * * *', () => ++runs < 7 && Promise.reject(new Error('no paper')));
@@ -192,7 +192,7 @@ test('a job that hangs makes its schedule overdue', async () => {
   expect(await texts(locks)).toEqual(['"bill" is due, and its previous run is still in progress']);
 });
 
-test('a rejected stale holder is reported along with its successor for 15 minutes', async () => {
+test('a rejected stale write is reported for 15 minutes, with the names of both holders', async () => {
   const { locks, other, pass } = await setUp({ holder: 'late' });
   const { token } = await locks.withLock('a', (grant) => grant);
   await other.acquire('a', { ttl: '1h' });
@@ -205,7 +205,7 @@ test('a rejected stale holder is reported along with its successor for 15 minute
   expect(await texts(locks)).toEqual([]);
 });
 
-test('corrupt records are skipped or reported as a gap in the diagnosis', async () => {
+test("corrupt records don't make the diagnosis fail", async () => {
   const { locks } = await setUp();
   for (const key of ['summary/a', 'rejected/1/a', 'schedule/a'])
     await locks.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
@@ -237,7 +237,7 @@ test.each([{ nextMs: [0, 0] }, { lastRun: [0] }, { more: [[]] }, { cron: '1,'.re
   },
 );
 
-test('an unresponsive database is reported as a gap, and the locks are still shown', async () => {
+test('the diagnosis still shows the locks if the database is unresponsive', async () => {
   const { locks, finish } = await setUp();
   await locks.acquire('a');
   const stores = { ...findStores(locks), findDatabase: () => new Promise<never>(() => {}) };
@@ -256,7 +256,7 @@ test('rejections are listed newest first', async () => {
   expect((await survey(locks.context)).rejections.map(({ token }) => token)).toEqual([1, 3, 2]);
 });
 
-test("listing the locks may use the survey's whole time budget, but no more", async () => {
+test('`survey` waits for a slow lock listing until its own timeout', async () => {
   const { locks, other, backend, clock, finish } = await setUp();
   await other.acquire('a');
   const queues = backend.queues.bind(backend);

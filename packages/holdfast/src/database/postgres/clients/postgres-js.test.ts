@@ -32,7 +32,7 @@ it('passes TLS options and a socket directory on to pg', () => {
   expect(reveal(URL, { path: '/sockets/.s.PGSQL.6543' })).toMatchObject({ host: '/sockets' });
 });
 
-it("doesn't pass any settings on if pg would connect differently than postgres.js does", () => {
+it("doesn't pass on any settings if one of them has no equivalent in pg, such as `ssl: 'prefer'`", () => {
   for (const options of [{ ssl: 'prefer' }, { ssl: 'allow' }, { socket() {} }])
     expect(reveal(URL, options)).toBeUndefined();
   expect(reveal('postgres://ann@one.example,two.example/shop')).toBeUndefined();

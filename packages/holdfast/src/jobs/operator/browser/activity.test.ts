@@ -11,7 +11,7 @@ function finished(agoSeconds: number, tookMs = 100, state: FinishedRow['state'] 
 }
 
 test.each([0, 299, 300, 3_599, 7_200, 86_400])(
-  'a job that finished %i seconds ago is in the right bucket, and the chart has a readable number of them',
+  'the chart puts a job that finished %i seconds ago in the right bucket',
   (agoSeconds) => {
     const row = finished(agoSeconds);
     const { buckets, bucketMs } = summarizeActivity([{ rows: [row], isPartial: false }], NOW_MS);
@@ -39,7 +39,7 @@ test('a job from a process whose clock is ahead counts in the last bucket', () =
   expect(buckets.at(-1)!.completed).toBe(1);
 });
 
-test('durations are percentiles of the completed jobs only', () => {
+test('duration percentiles leave out failed jobs', () => {
   const rows = Array.from({ length: 100 }, (_, at) => finished(1, 100 - at));
   const failures = Array.from({ length: 50 }, () => finished(1, 9_000, 'failed'));
   const { durations } = summarizeActivity(
