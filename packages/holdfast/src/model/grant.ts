@@ -172,7 +172,7 @@ export function validateGrant(
 
 function throwEnded(): never {
   const text =
-    'The lock was no longer held when its grant was sent to the guard. Acquire the lock again, and await everything that uses it before releasing it.';
+    'The lock had already expired or been released when its grant was serialized. Acquire it again. If your code released it, await everything that uses the lock first.';
   throw new HoldfastError('lock-lost', text);
 }
 
