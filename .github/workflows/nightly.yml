@@ -25,4 +25,6 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm run prove -- --all
       - run: for name in chaos progress late; do npm run prove -- $name --background; done
+      - run: for guard in http stream cache; do npm run prove -- paused-holder --guard $guard; done
+      - run: for name in postgres redis etcd; do npm run prove -- conformance --backend $name; done
       - run: HOLDFAST_TEST_LONG=1 npm test -- --all primitives.slow costs.slow

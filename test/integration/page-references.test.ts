@@ -12,7 +12,7 @@ const PAGE = readFileSync('docs/guarantees.md', 'utf8');
 test('every experiment that the guarantees page cites exists', () => {
   const tables = PAGE.match(/\| Tests \|\n(\|.*\n)+/g)!.join('');
   const lastCells = tables.match(/[^|]+\|$/gm)!.join('');
-  const named = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
+  const named = [...lastCells.matchAll(/`([\w-]+).*?`/g)].map(([, name]) => name);
   expect(named.length).toBeGreaterThan(30);
   expect(named.filter((name) => !names('prove').includes(name!))).toEqual([]);
 });

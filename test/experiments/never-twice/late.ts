@@ -3,7 +3,7 @@
  * sender gave up. A duplicate must not create a second holder, lose a permit, leave a name taken,
  * or change a count.
  *
- * A short run uses the memory backend, and a long run uses every backend. The controls reintroduce
+ * A short run uses the memory backend, and a long run adds every durable one. The controls reintroduce
  * bugs that our own primitives once had. With `--background`, clients release locks in the
  * background.
  */
