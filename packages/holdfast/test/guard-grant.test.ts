@@ -331,8 +331,8 @@ test("one guard's `markRetention` doesn't affect another guard that shares its d
   }
 });
 
-describe('a guard that is reopened with a different lock', () => {
-  it('is rejected by both the file guard and the object guard', async () => {
+describe('reopening a guard with a different lock', () => {
+  it('fails for both files and object stores', async () => {
     await (await orders()).close();
     await (await orders()).close();
     for (const options of [{ lock: 'orders' }, { lock: 'orders/{name}', kind: 'semaphore' }]) {

@@ -27,7 +27,7 @@ test.each([
   [{ atMost: 0.18 }, true],
   [{ atLeast: 0.19 }, false],
   [{ atLeast: 0.2 }, true],
-])('a measurement of 19%% with the requirement %j gives isBroken: %s', (required, isBroken) => {
+])('a run is broken only if its measurement crosses the limit (%j: %s)', (required, isBroken) => {
   expect(judge([{ ...stale, required }]).isBroken).toBe(isBroken);
 });
 

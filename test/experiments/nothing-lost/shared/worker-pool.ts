@@ -35,7 +35,7 @@ export class WorkerPool {
   readonly #workers = new Map<string, ChildProcess>();
   readonly #reported: { readonly token: number; readonly atMs: number }[] = [];
   #mark = NO_MARK;
-  /** The highest token seen, tracked independently of the register's mark. */
+  /** The highest token seen. We track it here so that the check doesn't rely on the guard. */
   #greatest = 0;
   #guarded = 0;
   #open = 0;

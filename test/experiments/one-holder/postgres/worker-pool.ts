@@ -82,7 +82,7 @@ export class WorkerPool {
     await Promise.all(stopped);
   }
 
-  /** Pauses the next holder that reads, for longer than its lease. */
+  /** Pauses the next holder for `ms`, at the point where it reads the stored values. */
   pauseHolder(ms: number): void {
     this.#pauseNextMs = ms;
   }

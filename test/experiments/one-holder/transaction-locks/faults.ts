@@ -32,8 +32,8 @@ const HOLDERS: readonly Omit<Job, 'names' | 'delay'>[] = [
   { kind: 'withLock', isolation: 'read committed' },
   { kind: 'withLock', isolation: 'read committed' },
   { kind: 'withLock', isolation: 'repeatable read' },
-  { kind: 'lease', isolation: 'serializable', showsText: true },
-  { kind: 'reader', isolation: 'repeatable read', showsText: true },
+  { kind: 'lease', isolation: 'serializable', isSerialized: true },
+  { kind: 'reader', isolation: 'repeatable read', isSerialized: true },
 ];
 const ATTEMPTS_MAX = 200;
 

@@ -78,7 +78,7 @@ export class Load {
     }
     const kind = random.pick(['withLock', 'lease', 'lease', 'reader'] as const);
     const isolation = random.pick(ISOLATIONS);
-    return { kind, names: [name], isolation, showsText: random.next() < 0.5, delay };
+    return { kind, names: [name], isolation, isSerialized: random.next() < 0.5, delay };
   }
 }
 

@@ -16,10 +16,10 @@ export interface Job {
   readonly names: readonly [string] | readonly [string, string];
   readonly isolation: (typeof ISOLATIONS)[number];
   /**
-   * If true, the job passes a serialized grant, which can't tell that its lock was lost, so only
-   * the database can reject it.
+   * If true, the job passes its grant to `withFence` as a string. That bypasses the client's own
+   * check for a lost lock, so the database has to reject the write.
    */
-  readonly showsText?: boolean;
+  readonly isSerialized?: boolean;
   /**
    * What the job waits for after its first read: a delay in milliseconds, or a command to continue.
    */

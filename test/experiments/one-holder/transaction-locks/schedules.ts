@@ -74,7 +74,7 @@ export async function runSchedule(world: World, { run }: Schedule): Promise<[num
   const cases = [0, 1].flatMap((i) =>
     ISOLATIONS.map((isolation): Case => {
       const names = [`${first}/${workers[i]!.route}/${isolation}`] as const;
-      const lease = { kind: 'lease', names, isolation, showsText: true } as const;
+      const lease = { kind: 'lease', names, isolation, isSerialized: true } as const;
       return { lease, leaseHolder: workers[i]!, transactionHolder: workers[3 - i]! };
     }),
   );

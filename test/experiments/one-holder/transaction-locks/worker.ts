@@ -71,7 +71,7 @@ async function runUnderLease(id: number, job: Job): Promise<Result> {
   const holdfast = (isReader ? readerGuards : guards).get(job.isolation)!;
   const grant = await (isReader ? locks.readWriteLock(name).acquire('read') : locks.acquire(name));
   const fromMs = nowMs();
-  const shown = job.showsText ? String(grant) : grant;
+  const shown = job.isSerialized ? String(grant) : grant;
   const runFenced = <T>(callback: (tx: Tx) => Promise<T>) =>
     holdfast.withFence(shown, callback, { lock: name });
   try {

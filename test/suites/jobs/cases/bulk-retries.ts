@@ -63,7 +63,7 @@ const SKIPPING_CASES = cases([], {
     assert.deepEqual(result, { retried: 1, skipped: NOTHING_SKIPPED });
     await untilJob('a', 'completed');
   },
-  async 'retryFailed counts an atMostOnce job with an ordering key as skipped only once'({
+  async "retryFailed doesn't count a job twice if there are two reasons to skip it"({
     holdfast,
     untilJob,
   }) {

@@ -38,7 +38,10 @@ export const THROWN_VALUE_CASES: Case[] = cases([], {
     for (current of IDS)
       await fails(yearly.triggerAndWait({ extra: true }), 'job-failed', 'unknown');
   },
-  async 'an effect that throws an unprintable value is in doubt'({ holdfast, untilEffect }) {
+  async 'an effect is marked as in-doubt even if its error is unprintable'({
+    holdfast,
+    untilEffect,
+  }) {
     for (const id of IDS) {
       await fails(
         holdfast.effect(id, () => throwHostile(id)),

@@ -90,7 +90,7 @@ describe.skipIf(lacking)("calls for unrelated locks and IDs aren't blocked", () 
     await expect(holdfast.fence(old, { lock })).rejects.toMatchObject({ code: 'stale-token' });
   });
 
-  it('by a withIdempotencyKey call that waited for another call that rolled back', async () => {
+  it('by withIdempotencyKey after a concurrent duplicate has rolled back', async () => {
     const { holdfast, useOthers } = await openEmpty();
     const racer = await guardPool();
     let racing: Promise<unknown> | undefined;

@@ -621,7 +621,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await expect(writeOnce()).rejects.toThrow('a single-use token works only once');
   });
 
-  it('does not compare the tokens of two backends', async () => {
+  it('rejects a grant from a second lock backend with `backend-mismatch`', async () => {
     const show = (backendId: string): Promise<unknown> =>
       guard.withFence({ ...held('r', 5), backendId }, async () => {});
     await show('a');

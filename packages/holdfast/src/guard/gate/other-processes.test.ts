@@ -286,7 +286,7 @@ describe('operations in several processes', () => {
     }
   });
 
-  it("never overlap with another token's operations, or run after newer ones", async () => {
+  it('run in token order, one token at a time', async () => {
     const log = join(root, 'log');
     const program = `
       const { appendFileSync } = await import('node:fs');

@@ -1,7 +1,7 @@
 /**
- * Verifies a grant before a guard compares its token with the high-water mark: that it's for the
- * right lock, that its certificate is valid if it needs one, and that it's still held. Also reports
- * the guard's decisions to hooks and traces.
+ * Verifies that a grant is for the right lock, is still held, and has a valid certificate if it
+ * needs one. A guard does this before it checks the token. This file also reports the guard's
+ * decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';

@@ -32,7 +32,7 @@ test.each([
   { delayMs: 100, waitMs: 8_000, endMs: 8_000 },
   { delayMs: 4_000, waitMs: 1_000, endMs: 4_000 },
 ])(
-  'a $waitMs ms wait for a held lock fails after $endMs ms if the lock request takes $delayMs ms',
+  'waiting for a held lock ends after waitMs, or when a slower backend responds: %j',
   async ({ delayMs, waitMs, endMs }) => {
     const { take, clock } = await setUpSlowLockRequests(delayMs);
     await expect(take('taken', waitMs)).rejects.toMatchObject({ code: 'not-acquired' });

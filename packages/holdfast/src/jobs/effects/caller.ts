@@ -280,8 +280,8 @@ export class Caller {
     const { error_detail } = describeFailure(outcome.error);
     return await this.#save(intent.row, (row) => {
       if (row.call_id !== call_id || row.error !== null) return undefined;
-      // Completing an effect erases `error_detail`, which may contain secrets. If the effect has
-      // already completed, nothing would erase it, so we don't store it.
+      // `error_detail` may contain secrets, so it's erased when the effect completes. If this error
+      // arrives after that, we don't store its detail at all.
       return row.state === 'completed' ? { error } : { error, error_detail };
     });
   }

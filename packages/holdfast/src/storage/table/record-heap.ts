@@ -190,8 +190,8 @@ export class RecordHeap {
   }
 
   /**
-   * Releases a pin. Its removed records move to the previous pin, or are freed if there isn't one.
-   * That way, there are never more pins than open snapshots.
+   * Releases a snapshot's pin, which keeps records that were removed later from being freed. If an
+   * older pin exists, it takes over those records, because its snapshots may still read them.
    */
   release(pin: Pin): void {
     if (--pin.snapshots > 0) return;
