@@ -169,6 +169,19 @@ const REPAIR_CASES = cases([], {
       'unknown',
     );
   },
+  async 'cancelling by ordering key reports an unknown outcome if it fails after a lost response'({
+    holdfast,
+    own,
+  }) {
+    const abort = new AbortController();
+    const jobs = holdfast.defineJob(JOB);
+    await jobs.enqueueMany(keyed('ab'));
+    // The retry changes no rows, so its result doesn't show that the first attempt did.
+    const abortAfterRetry = () => own.once(CANCEL, (send) => send().finally(() => abort.abort()));
+    void own.loseResponse(CANCEL, async () => void abortAfterRetry());
+    await fails(jobs.cancel({ ...KEY, signal: abort.signal }), 'cancelled', 'unknown');
+    assert.equal((await jobs.get('b'))!.state, 'cancelled');
+  },
   async "enqueueAndWait throws deadlock if an earlier job with the same key needs the caller's slot"({
     holdfast,
   }) {

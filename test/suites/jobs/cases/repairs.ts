@@ -251,6 +251,18 @@ export const REPAIR_CASES: Case[] = cases([], {
       [false, 'waiting'],
     );
   },
+  async 'pausing a schedule reports an unknown outcome if it fails after a lost response'({
+    holdfast,
+    own,
+  }) {
+    const [abort, pause] = [new AbortController(), /"set":\{"paused_at"/];
+    await holdfast.schedule('yearly', '0 0 1 1 *', nothing).stop();
+    const abortAfterRetry = () => own.once(pause, (send) => send().finally(() => abort.abort()));
+    void own.loseResponse(pause, async () => void abortAfterRetry());
+    const pausing = holdfast.schedules.pause('yearly', { signal: abort.signal });
+    await fails(pausing, 'cancelled', 'unknown');
+    assert.equal((await holdfast.schedules.list())[0]!.isPaused, true);
+  },
   async 'abandoning an effect keeps its response, whether the response arrives earlier or later'({
     holdfast,
     decide,

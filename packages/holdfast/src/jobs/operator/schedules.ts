@@ -43,11 +43,15 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
   ): Promise<void> {
     const limits = parseLimits(options);
     // Checking the revision keeps a delayed copy of this statement from undoing a newer decision.
-    for (let changed = 0; changed === 0;) {
+    const tryUpdate = async (): Promise<boolean> => {
       const { key, revision } = await readSchedule(tables, name, limits);
       const change = { where: { key, revision }, set: { paused_at, revision: revision + 1 } };
-      [changed] = await tables.run([update('schedules', change)], limits);
-    }
+      return (await tables.run([update('schedules', change)], limits))[0] === 1;
+    };
+    let isDone = await tryUpdate();
+    // An update that matched no row may have been the retry of one that succeeded.
+    while (!isDone)
+      isDone = await tryUpdate().catch((error) => Promise.reject(withOutcome(error, 'unknown')));
   }
   return {
     list: async (options = {}) => await listSchedules(tables, parseLimits(options)),

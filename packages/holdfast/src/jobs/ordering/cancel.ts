@@ -90,6 +90,8 @@ export async function cancelByKey(
 ): Promise<{ readonly count: number; readonly holder?: FrontJob }> {
   let [ownTicket] = await tables.run([NEXT_TICKET], limits);
   let total = 0;
+  // An update that was retried can report no changes even though its first attempt made some.
+  let mayHaveChanged = false;
   try {
     for (;;) {
       // Use `<`, because on SQLite and MongoDB, a later job may get the same ticket as this call.
@@ -99,6 +101,7 @@ export async function cancelByKey(
       const queued = jobs.filter(isInLine);
       if (queued.length > 0) {
         total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
+        mayHaveChanged = true;
         continue;
       }
       const holder = jobs.find(holdsKey);
@@ -110,11 +113,12 @@ export async function cancelByKey(
       const change = await prepareCancel(tables, holder, limits);
       if (await changeJob(tables, { row: holder, change }, limits))
         return { count: total + 1, holder };
+      mayHaveChanged = true;
       // Take a new ticket, so we also cancel any job that the holder's last commit enqueued.
       [ownTicket] = await tables.run([NEXT_TICKET], limits);
     }
   } catch (error) {
-    throw total > 0 ? withOutcome(error, 'unknown') : error;
+    throw mayHaveChanged ? withOutcome(error, 'unknown') : error;
   }
 }
 
