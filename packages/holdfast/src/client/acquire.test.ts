@@ -189,7 +189,7 @@ it("doesn't grant a lock that was forcibly released before the response arrived"
   expect(kept.held).toBe(true);
 });
 
-it('a request for a free lock waits behind an earlier request for several locks that includes it', async () => {
+it('a request for an uncontended lock waits behind an earlier request for several locks that includes it', async () => {
   const { locks, other, pass } = await setUp();
   await locks.acquire('a');
   const both = trackSettlement(other.acquire(['a', 'b'], { waitTimeout: '1s' }));

@@ -5,9 +5,9 @@
 import type { Database } from './database.ts';
 
 const ADVICE = {
-  lock: 'Only queries made through tx are protected. Pass tx to your queries, set the `context` option, or use holdfast.follow. If you want a lock without a transaction, use holdfast.locks.withLock(name, callback).',
+  lock: 'Only queries made through tx are protected. Pass tx to your queries and await them, set the `context` option, or use holdfast.follow. If you want a lock without a transaction, use holdfast.locks.withLock(name, callback).',
   commit:
-    'Only writes made through tx commit exactly once, and anything else may run again after a crash. Pass tx to your queries or set the `context` option. To call an external API, use an effect.',
+    'Only writes made through tx commit exactly once, and anything else may run again after a crash. Pass tx to your queries and await them, or set the `context` option. To call an external API, use an effect.',
 };
 /** Warnings are capped because an application might define a schedule for every customer. */
 const WARNINGS_MAX = 100;

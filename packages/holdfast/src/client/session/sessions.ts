@@ -329,7 +329,7 @@ export class Sessions {
         ).catch(() => {});
       await requests.retry((signal) => backend.end(id, signal), closed, { ttlMs });
     } catch {
-      // If we can't end the session, it expires by itself.
+      // If we can't end the session, it expires on its own.
     } finally {
       session.batches.abandon(this.#closing.signal.reason ?? session.signal.reason);
     }

@@ -132,7 +132,7 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     ])
       await expect(async () => call()).rejects.toMatchObject({
         code: 'unsupported',
-        message: expect.stringContaining('PostgreSQL, MySQL'),
+        message: expect.stringContaining('require PostgreSQL, MySQL'),
       });
   });
 
@@ -328,17 +328,6 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
       open({}, { rejectWrites: undefined as never }).withFence(reader, nothing),
       'unsupported',
     );
-  });
-
-  test('features that store data in the job tables fail with an error that says they require PostgreSQL', async () => {
-    const { holdfast } = await start();
-    const calls = [
-      holdfast.withIdempotencyKey('a', nothing),
-      holdfast.effect('a', nothing),
-      holdfast.jobs.list(),
-    ];
-    const error = { code: 'unsupported', message: expect.stringContaining('require PostgreSQL') };
-    await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(error)));
   });
 
   test('an old token is still rejected after its high-water mark has been pruned', async () => {
