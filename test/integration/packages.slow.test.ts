@@ -21,9 +21,9 @@ describe('the library alone', () => {
   beforeAll(() => installPacked(project));
 
   test.each([
-    ['witness trial ./trial', '@holdfast/byzantine'],
-    ['ls --url etcd://127.0.0.1:1', '@holdfast/etcd'],
-    ['store copy etcd://127.0.0.1:1 ./copy', '@holdfast/etcd'],
+    ['witness trial ./trial', '/path/to/holdfast-byzantine-'],
+    ['ls --url etcd://127.0.0.1:1', '/path/to/holdfast-etcd-'],
+    ['store copy etcd://127.0.0.1:1 ./copy', '/path/to/holdfast-etcd-'],
     [
       'guard http --upstream http://127.0.0.1:1 --marks ./marks --metrics 127.0.0.1:0',
       'prom-client',

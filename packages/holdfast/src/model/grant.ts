@@ -172,7 +172,7 @@ export function validateGrant(
 
 function throwEnded(): never {
   const text =
-    'The lock had already expired or been released when its grant was serialized. Acquire it again. If your code released it, await everything that uses the lock first.';
+    'The lock was no longer held when its grant was serialized, because it had expired or been released. Acquire it again. If your code released it, await everything that uses the lock first.';
   throw new HoldfastError('lock-lost', text);
 }
 
