@@ -56,8 +56,10 @@ export function checkOptions<T extends object>(options: T, ofType: OptionNames<T
     // None of our options accepts a negative number or NaN.
     if (check === true || (typeof value === check && !(check === 'number' && !(value >= 0))))
       continue;
-    const text = `${name}: expected a ${typeof value === check ? 'non-negative ' : ''}${check}, got ${typeof value === 'object' && value ? 'an object' : `the ${typeof value} ${String(value)}`}`;
-    throw invalidArgument(text);
+    const expected = typeof value === check ? `non-negative ${check}` : check;
+    const isObject = typeof value === 'object' && value !== null;
+    const actual = isObject ? 'an object' : `the ${typeof value} ${String(value)}`;
+    throw invalidArgument(`${name}: expected a ${expected}, got ${actual}`);
   }
 }
 

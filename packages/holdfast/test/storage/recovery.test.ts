@@ -61,7 +61,7 @@ describe('after a checkpoint on a full disk, a crash before the next segment exi
     await new Checkpoints(directory, owning(term), async () => true).write(table, start);
   });
 
-  test('loses no records, even if the store is reopened twice', async () => {
+  test('keeps every record, even if the store is reopened twice', async () => {
     expect(await countRecords(directory)).toBe(3);
     expect(await countRecords(directory)).toBe(3);
   });
