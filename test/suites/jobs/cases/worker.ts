@@ -8,7 +8,19 @@ import { prepareJobs } from '../../../../packages/holdfast/src/jobs/enqueue.ts';
 import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
 import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
+import {
+  type Case,
+  cases,
+  fail,
+  hang,
+  JOB,
+  jobsFor,
+  RENEWAL,
+  range,
+  Stop,
+  TAKE,
+  until,
+} from '../scene.ts';
 
 /**
  * A short TTL for the cases that have to wait for several TTLs. `prove jobs` covers the same
@@ -17,7 +29,6 @@ import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } 
 const SHORT = { ttl: 4_000 } as const;
 /** With this TTL, the lease only ages when a case moves the clock. */
 const LONG = { ttl: 600_000 } as const;
-const RENEWAL = /"kind":"update","table":"workers"/;
 
 export const WORKER_CASES: Case[] = [
   ...cases([], {
