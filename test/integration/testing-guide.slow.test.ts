@@ -10,7 +10,7 @@ import { findBlocks } from '../../scripts/markdown.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 
 const BLOCKS = findBlocks(readFileSync('docs/guides/testing.md', 'utf8'));
-const TEST_FILES = ['report.test.ts', 'handler.test.ts', 'signup.test.ts'];
+const TEST_FILES = ['report.test.ts', 'handler.test.ts', 'signup.test.ts', 'failure.test.ts'];
 /** PGlite compiles and starts a whole PostgreSQL, which takes a busy machine more than a minute. */
 const TIMEOUT_MS = 280_000;
 
@@ -32,7 +32,7 @@ async function runTests(driver: string, changeApp = (code: string) => code): Pro
 test.each(['better-sqlite3', 'pglite'])(
   'the tests pass with %s',
   async (driver) => {
-    expect(await runTests(driver)).toContain('# pass 5\n# fail 0\n# cancelled 0\n');
+    expect(await runTests(driver)).toContain('# pass 6\n# fail 0\n# cancelled 0\n');
   },
   TIMEOUT_MS,
 );
@@ -43,7 +43,18 @@ test(
     const report = await runTests('better-sqlite3', (code) =>
       replaceOnce(replaceOnce(code, "'3d'", "'1d'"), "backoff: '1m'", 'retries: 0'),
     );
-    expect(report).toContain('# pass 3\n# fail 2\n');
+    expect(report).toContain('# pass 4\n# fail 2\n');
+  },
+  TIMEOUT_MS,
+);
+
+test(
+  "control: the tests notice an onFailure handler that doesn't mark the email",
+  async () => {
+    const report = await runTests('better-sqlite3', (code) =>
+      replaceOnce(code, 'markUndelivered?.(tx, payload.to, payload.subject)', '{}'),
+    );
+    expect(report).toContain('# pass 5\n# fail 1\n');
   },
   TIMEOUT_MS,
 );
