@@ -96,7 +96,7 @@ export const MISTAKES: readonly Mistake[] = [
     damage: 'two holders',
     seed: 1,
     setup: (isBroken) => ({
-      algorithm: bully({ answerWithinMs: isBroken ? 15 : 21 }),
+      algorithm: bully({ responseTimeoutMs: isBroken ? 15 : 21 }),
       members: 2,
       medium: links({ delayMs: constant(10) }),
       workload: onceEach(0, Number.POSITIVE_INFINITY, [0]),

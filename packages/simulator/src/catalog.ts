@@ -175,7 +175,7 @@ export const CATALOG: readonly KnownAlgorithm[] = [
     name: 'Bully',
     note: "The highest live member leads. Bully has no fencing token, so a guard can't help.",
     purpose: 'election',
-    make: (patienceMs) => bully({ answerWithinMs: patienceMs, announceEveryMs: 2 * patienceMs }),
+    make: (patienceMs) => bully({ responseTimeoutMs: patienceMs, announceEveryMs: 2 * patienceMs }),
     tolerates: ['crash', 'reordered'],
     hasDeadline: false,
     costs: {},

@@ -43,7 +43,7 @@ export const ELECTIONS: readonly Election[] = [
     algorithm: 'Bully',
     situation: 'the highest member has crashed',
     theory: bullyCost(RESPONSE_MS),
-    make: () => bully({ answerWithinMs: RESPONSE_MS }),
+    make: () => bully({ responseTimeoutMs: RESPONSE_MS }),
     requesters: () => [0],
     hasCrashed: true,
   },

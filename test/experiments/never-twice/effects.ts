@@ -127,7 +127,7 @@ async function runCase(
     await successor.call('defineCharge', name);
     // On MongoDB, inserting the job is a separate step. A fault before that step leaves no job, so
     // the client has to enqueue it again.
-    if (plan.step === 'take: update' && kind !== 'lost answer')
+    if (plan.step === 'take: update' && kind !== 'lost response')
       assert(
         (await place.holdfast.defineJob<Charge>(name).enqueue({ mode }, { id: name })).created,
       );

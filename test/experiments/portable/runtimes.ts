@@ -84,7 +84,7 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
   const broke = lost.length === tried;
   return {
     ok: rejected.length === tried && broke,
-    results: { runtimes: chosen.length, 'late writes': tried, refused: rejected.length },
+    results: { runtimes: chosen.length, 'stale writes': tried, rejected: rejected.length },
     control: { broke, 'updates lost': lost.length },
   };
 }

@@ -22,7 +22,7 @@ export interface ObjectServerFaults {
    */
   writeDelayMs?: number;
   /** How many PUT requests to apply before closing their connections without a response. */
-  loseAnswers?: number;
+  loseResponses?: number;
   /** How many conditional PUT requests get a 409 response, as they can from S3 under contention. */
   conflicts?: number;
 }
@@ -120,8 +120,8 @@ export class ObjectServer {
     const object = { body, etag: `"${createHash('md5').update(body).digest('hex')}"` };
     this.objects.set(key, object);
     this.writes.push({ key, etag: object.etag, body });
-    if ((faults.loseAnswers ?? 0) > 0) {
-      faults.loseAnswers!--;
+    if ((faults.loseResponses ?? 0) > 0) {
+      faults.loseResponses!--;
       return { status: 0, cut: true };
     }
     return { status: 200, object };

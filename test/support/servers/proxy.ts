@@ -35,9 +35,9 @@ export interface TcpProxy extends AsyncDisposable {
    * Forwards the next `count` matching requests, and then closes their connections instead of
    * delivering the responses.
    */
-  loseAnswers(request: RegExp, count: number): void;
-  /** The number of responses that `loseAnswers` has dropped. */
-  lostAnswers: number;
+  loseResponses(request: RegExp, count: number): void;
+  /** The number of responses that `loseResponses` has dropped. */
+  lostResponses: number;
   /** The number of round trips started across all connections. Pipelined requests count as one. */
   roundTrips: number;
   close(): Promise<void>;
@@ -85,7 +85,7 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
         .unpipe()
         .resume()
         .once('data', () => {
-          proxy.lostAnswers++;
+          proxy.lostResponses++;
           outbound.destroy();
         });
     });
@@ -106,9 +106,9 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
     connectionsMax: Number.POSITIVE_INFINITY,
     connectionsToHang: 0,
     refused: 0,
-    lostAnswers: 0,
+    lostResponses: 0,
     roundTrips: 0,
-    loseAnswers: (request, count) => {
+    loseResponses: (request, count) => {
       losing = { request, count };
     },
     cut: (at) => {

@@ -34,7 +34,7 @@ const TIMERS = Object.entries({
   vote: VOTE_TIMER,
   elect: ELECTION_TIMER,
   '0: elect': ELECTION_TIMER,
-  'no answer': 'takes over in',
+  'no response': 'takes over in',
   'no leader': ELECTION_TIMER,
   announce: 'heartbeat in',
   '0: announce': 'heartbeat in',

@@ -60,7 +60,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('with a real etcd', () => {
     await using etcd = await startEtcd();
     await using proxy = await startProxy(etcd.port);
     const kv = await opened(`etcd://127.0.0.1:${proxy.port},127.0.0.1:${etcd.port}`);
-    proxy.loseAnswers(/only-once/, 1);
+    proxy.loseResponses(/only-once/, 1);
     await expect(putKey(kv, 'only-once')).rejects.toMatchObject({ outcome: 'unknown' });
     await putKey(kv, 'after');
     expect((await readKeys(kv, 'only-once'))[0]?.version ?? 1).toBe(1);

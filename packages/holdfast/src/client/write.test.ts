@@ -9,7 +9,7 @@ import { delayResponse, dropRequest, dropResponse, failWith } from '../testing/v
 import type { LockClient } from './client.ts';
 
 /** The next batch is applied, but no response arrives until the session has expired. */
-async function loseAnswerAndSession<T>(
+async function loseResponseAndSession<T>(
   call: (locks: LockClient) => Promise<T>,
   meanwhile?: (other: LockClient) => Promise<unknown>,
 ) {
@@ -31,12 +31,12 @@ const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
 
 describe("if a write's response is lost and then its session is lost too,", () => {
   it('a counter increment has an unknown outcome, and is applied once', async () => {
-    const { error, other } = await loseAnswerAndSession((locks) => locks.counter('c').add(1));
+    const { error, other } = await loseResponseAndSession((locks) => locks.counter('c').add(1));
     expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
   });
 
   it("a transaction isn't retried, even if its keys are unchanged", async () => {
-    const { error, other } = await loseAnswerAndSession(
+    const { error, other } = await loseResponseAndSession(
       (locks) => locks.cell('job').update(() => 'todo'),
       (locks) => locks.transact((one) => one.delete('job')),
     );
@@ -44,7 +44,7 @@ describe("if a write's response is lost and then its session is lost too,", () =
   });
 
   it("releasing a barrier doesn't undo a later `hold`", async () => {
-    const { error, other } = await loseAnswerAndSession(
+    const { error, other } = await loseResponseAndSession(
       (locks) => locks.barrier('gate').release(),
       (locks) => locks.barrier('gate').hold(),
     );
@@ -55,14 +55,14 @@ describe("if a write's response is lost and then its session is lost too,", () =
   });
 
   it('claiming a unique name still succeeds', async () => {
-    const { value, other } = await loseAnswerAndSession((locks) =>
+    const { value, other } = await loseResponseAndSession((locks) =>
       locks.unique('name').claim('ann'),
     );
     expect(value).toEqual({ ...(await other.unique('name').owner()), by: 'ann' });
   });
 
   it('a read-only transaction still succeeds', async () => {
-    const seen = await loseAnswerAndSession((locks) => locks.transact((one) => one.get('x')));
+    const seen = await loseResponseAndSession((locks) => locks.transact((one) => one.get('x')));
     expect(seen).toMatchObject({ settled: true, error: undefined });
   });
 });

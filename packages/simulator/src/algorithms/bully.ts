@@ -4,7 +4,7 @@
  *
  * The highest-numbered live member is the leader. A member that stops hearing from the leader sends
  * ELECTION to every higher member, and takes over if none of them responds. This is only correct if
- * every response arrives within `answerWithinMs`. During a partition, each side elects its own
+ * every response arrives within `responseTimeoutMs`. During a partition, each side elects its own
  * leader, so never rely on this election alone to protect a resource.
  */
 import {
@@ -26,7 +26,7 @@ export interface BullyMessage {
 
 export interface BullyOptions {
   /** How long to wait for a higher member to respond. Must be longer than a round trip. */
-  readonly answerWithinMs: number;
+  readonly responseTimeoutMs: number;
   /** The leader's heartbeat interval. A missed heartbeat triggers an election. Off by default. */
   readonly announceEveryMs?: number;
 }
@@ -40,14 +40,14 @@ export interface BullyState {
 type Outputs = readonly Output<BullyMessage, never>[];
 
 export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage, never> {
-  const { answerWithinMs, announceEveryMs } = options;
+  const { responseTimeoutMs, announceEveryMs } = options;
 
   function elect(state: BullyState, now: number): Outputs {
     if (state.isElecting) return NOTHING;
     state.isElecting = true;
     const higher = otherMembers(state.self).filter((other) => other > state.self.id);
     if (higher.length === 0) return lead(state, now);
-    return [send(higher, { type: 'ELECTION' }), setTimer('no answer', now + answerWithinMs)];
+    return [send(higher, { type: 'ELECTION' }), setTimer('no response', now + responseTimeoutMs)];
   }
 
   function lead(state: BullyState, now: number): Outputs {
@@ -67,12 +67,12 @@ export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage
 
   /** Accepts a higher member as the leader. */
   function follow(state: BullyState, now: number): Outputs {
-    const outputs: Output<BullyMessage, never>[] = ['no answer', 'no leader'].map(clearTimer);
+    const outputs: Output<BullyMessage, never>[] = ['no response', 'no leader'].map(clearTimer);
     if (state.isLeading) outputs.push(EXIT, clearTimer('announce'));
     state.isLeading = false;
     state.isElecting = false;
     if (announceEveryMs !== undefined) {
-      outputs.push(setTimer('no leader', now + announceEveryMs + answerWithinMs));
+      outputs.push(setTimer('no leader', now + announceEveryMs + responseTimeoutMs));
     }
     return outputs;
   }
@@ -96,13 +96,16 @@ export function bully(options: BullyOptions): Algorithm<BullyState, BullyMessage
               if (!state.isElecting) return NOTHING;
               // The higher member is now running its own election, so give it time to announce the
               // result.
-              return [clearTimer('no answer'), setTimer('no leader', now + 2 * answerWithinMs)];
+              return [
+                clearTimer('no response'),
+                setTimer('no leader', now + 2 * responseTimeoutMs),
+              ];
             case 'COORDINATOR':
               return follow(state, now);
           }
           break;
         case 'timer':
-          if (input.name === 'no answer') return lead(state, now);
+          if (input.name === 'no response') return lead(state, now);
           if (input.name === 'announce') return announce(state, now);
           state.isElecting = false;
           return elect(state, now);

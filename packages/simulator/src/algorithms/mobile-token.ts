@@ -73,7 +73,7 @@ interface MobileState {
 }
 
 interface MobileOptions {
-  readonly answerWithinMs: number;
+  readonly responseTimeoutMs: number;
   /** How long the token usually takes to visit every member. */
   readonly roundMs: number;
 }
@@ -84,7 +84,7 @@ type Outputs = readonly Output<MobileMessage, number>[];
 
 export function mobileToken(
   topology: Topology,
-  { answerWithinMs, roundMs }: MobileOptions,
+  { responseTimeoutMs, roundMs }: MobileOptions,
 ): Algorithm<MobileState, MobileMessage, number> {
   /**
    * Starts the lost-token timeout. Timeouts are staggered by one round per member, so that usually
@@ -125,7 +125,7 @@ export function mobileToken(
     const next = token.order.find(
       (other) => near.includes(other) && (isLinked(other) || topology.canLink(links, [id, other])),
     );
-    const retry = setTimer('retry', now + answerWithinMs);
+    const retry = setTimer('retry', now + responseTimeoutMs);
     state.invited = next;
     if (next === undefined) return [retry];
     state.token = { ...token, links, order: moveToEnd(token.order, next) };

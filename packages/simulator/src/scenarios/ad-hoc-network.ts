@@ -22,7 +22,7 @@ export const CHURN_MS = 60_000;
 function walk(topology: Topology, seed: number): Setup {
   const places = randomWalks({ members, sideMeters, metersPerSecond: 2, seed });
   return {
-    algorithm: mobileToken(topology, { answerWithinMs: 100, roundMs: 2_000 }),
+    algorithm: mobileToken(topology, { responseTimeoutMs: 100, roundMs: 2_000 }),
     members,
     medium: links({ delayMs: constant(20) }),
     area: { places, sideMeters, rangeMeters: 45 },

@@ -89,7 +89,7 @@ export const robots: Scenario = {
     {
       name: 'Bully election',
       isMeantToFail: true,
-      setup: pad(bully({ answerWithinMs: 100, announceEveryMs: 1_000 }), constant(0)),
+      setup: pad(bully({ responseTimeoutMs: 100, announceEveryMs: 1_000 }), constant(0)),
       untilMs: REPAIR_MS,
       metrics: [holdersAtOnce('Robots on the pad at once', 2)],
     },

@@ -80,7 +80,7 @@ export const routers: Scenario = {
     {
       name: 'Bully election (like VRRP), cable cut',
       isMeantToFail: true,
-      setup: cut(bully({ answerWithinMs: 609, announceEveryMs: 1_000 }), 2),
+      setup: cut(bully({ responseTimeoutMs: 609, announceEveryMs: 1_000 }), 2),
       untilMs: UNTIL_MS,
       metrics: metrics(1, 2),
     },

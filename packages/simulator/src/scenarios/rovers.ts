@@ -56,7 +56,7 @@ function lock(name: string, algorithm: Algorithm, waitMs: number, messages: numb
  */
 function suspicion(timeoutMs: number, delayMs: Law): Variant['setup'] {
   return (seed) => ({
-    algorithm: bully({ answerWithinMs: timeoutMs }),
+    algorithm: bully({ responseTimeoutMs: timeoutMs }),
     members: 2,
     medium: links({ delayMs }),
     workload: {

@@ -6,7 +6,7 @@
  * - `saturated`: Every member requests the lock again as soon as it releases it.
  * - `two`: Two members alternate, and one is always waiting when the other releases.
  */
-import { answersMs } from './forms.ts';
+import { meanQuorumWait } from './forms.ts';
 
 export interface Cost {
   /** Point-to-point messages per acquisition. */
@@ -36,7 +36,7 @@ export type Costs = { readonly [load in Load]?: (group: Group) => Cost };
 
 /** The mean time from sending a request to `asked` members until `needed` of them respond. */
 function roundTripMs({ delayMs, isRandom }: Group, needed: number, asked: number): number {
-  return isRandom ? delayMs * answersMs(needed, asked) : 2 * delayMs;
+  return isRandom ? delayMs * meanQuorumWait(needed, asked) : 2 * delayMs;
 }
 
 /** Every member is a client, including the coordinator, whose own requests don't need messages. */

@@ -7,9 +7,9 @@ export type ElectionCost = (group: Group) => Cost;
 
 /**
  * The cost of a Bully election when the highest member crashes and member 0 is the one to notice.
- * The new leader has to wait `answerWithinMs` for the crashed member to time out.
+ * The new leader has to wait `responseTimeoutMs` for the crashed member to time out.
  */
-export function bullyCost(answerWithinMs: number): ElectionCost {
+export function bullyCost(responseTimeoutMs: number): ElectionCost {
   return ({ members: n, delayMs }) => {
     // Every live member contacts all higher members, and each live one responds.
     const requests = (n * (n - 1)) / 2;
@@ -17,7 +17,7 @@ export function bullyCost(answerWithinMs: number): ElectionCost {
     return {
       messages: requests + responses + n - 2,
       transmissions: n - 1 + responses + 1,
-      delayMs: delayMs + answerWithinMs,
+      delayMs: delayMs + responseTimeoutMs,
     };
   };
 }

@@ -21,7 +21,7 @@ export function choose(n: number, k: number): number {
  * exponentially distributed with mean 1. Computed by integrating the probability that too few
  * responses have arrived.
  */
-export function answersMs(needed: number, asked: number): number {
+export function meanQuorumWait(needed: number, asked: number): number {
   const step = 0.01;
   let sum = 0.5;
   for (let x = step; x < 60; x += step) {

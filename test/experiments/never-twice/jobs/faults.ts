@@ -7,7 +7,7 @@ import type { Stage } from './stage.ts';
 import { unlessStuck, until } from './waiting.ts';
 
 export interface Fault {
-  readonly kind: 'SIGKILL' | 'SIGSTOP' | 'unnoticed SIGSTOP' | 'SIGTERM' | 'lost answer';
+  readonly kind: 'SIGKILL' | 'SIGSTOP' | 'unnoticed SIGSTOP' | 'SIGTERM' | 'lost response';
   readonly step: string;
 }
 
@@ -31,14 +31,14 @@ export function listFaults({ store }: Stage, steps: readonly string[]): Fault[] 
   return steps.flatMap((step) => {
     const kinds: Fault['kind'][] = ['SIGKILL', 'SIGSTOP'];
     if (step.endsWith(': start')) kinds.push('unnoticed SIGSTOP', 'SIGTERM');
-    if (store !== 'sqlite' && WRITE.test(step)) kinds.push('lost answer');
+    if (store !== 'sqlite' && WRITE.test(step)) kinds.push('lost response');
     return kinds.map((kind) => ({ kind, step }));
   });
 }
 
 export function startVictim(scene: Scene, { kind, step }: Fault): Promise<Replica> {
   const breakpoint = { step, stopsClocks: kind === 'unnoticed SIGSTOP' };
-  return scene.start({ breakpoint, hasProxy: kind === 'lost answer' });
+  return scene.start({ breakpoint, hasProxy: kind === 'lost response' });
 }
 
 /**
@@ -54,7 +54,7 @@ export async function strike(
   const { atMs, isInTransaction } = await victim.waitForBreakpoint();
   if (kind === 'SIGKILL') await victim.kill();
   if (kind === 'SIGTERM') await Promise.all([victim.terminate(), victim.signal('SIGCONT')]);
-  if (kind === 'lost answer') await loseResponse(scene, victim, step);
+  if (kind === 'lost response') await loseResponse(scene, victim, step);
   // On SQLite, nothing can abort a paused process's transaction, so there's no takeover. These
   // cases only prove that the pause does no damage.
   const blocksOthers = !scene.hasServer && isInTransaction && kind.endsWith('SIGSTOP');
@@ -64,7 +64,7 @@ export async function strike(
     'the takeover',
   );
   victim.signal('SIGCONT');
-  return blocksOthers || kind === 'lost answer' || kind === 'SIGTERM'
+  return blocksOthers || kind === 'lost response' || kind === 'SIGTERM'
     ? undefined
     : performance.now() - atMs;
 }
@@ -77,7 +77,7 @@ async function loseResponse({ place }: Scene, victim: Replica, step: string): Pr
   const request = new RegExp(`(${write === 'update' ? 'update|take jobs' : write})\\b`);
   // Drop two responses on MongoDB, because its driver retries a write once and would hide a single
   // loss.
-  proxy.loseAnswers(request, place.store === 'mongodb' ? 2 : 1);
+  proxy.loseResponses(request, place.store === 'mongodb' ? 2 : 1);
   victim.signal('SIGCONT');
-  await until(() => proxy.lostAnswers > 0, 'a lost answer');
+  await until(() => proxy.lostResponses > 0, 'a lost response');
 }

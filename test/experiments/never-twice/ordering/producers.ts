@@ -108,12 +108,12 @@ async function transact(
 
 async function loseResponse(workload: Workload, process: Replica, jobs: NewJob[]): Promise<void> {
   const proxy = process.proxy!;
-  const lostBefore = proxy.lostAnswers;
+  const lostBefore = proxy.lostResponses;
   // MongoDB's driver retries a write once, which would hide the loss from the library.
-  proxy.loseAnswers(/insert/i, workload.scene.place.store === 'mongodb' ? 2 : 1);
+  proxy.loseResponses(/insert/i, workload.scene.place.store === 'mongodb' ? 2 : 1);
   await enqueue(workload, process, jobs);
-  proxy.loseAnswers(/insert/i, 0);
-  if (proxy.lostAnswers > lostBefore) workload.history.count('enqueues that lost a response');
+  proxy.loseResponses(/insert/i, 0);
+  if (proxy.lostResponses > lostBefore) workload.history.count('enqueues that lost a response');
 }
 
 async function waitForLaterJobs(workload: Workload): Promise<void> {

@@ -78,7 +78,7 @@ function listFaults({ place, hasServer }: Scene): Fault[] {
   const faults = (['SIGSTOP', 'SIGKILL', 'unnoticed SIGSTOP'] as const).flatMap((kind) =>
     ['add: start', commit].map((step): Fault => ({ kind, step })),
   );
-  if (hasServer) faults.push({ kind: 'lost answer', step: commit });
+  if (hasServer) faults.push({ kind: 'lost response', step: commit });
   return Array.from({ length: place.context.long ? LONG_FORM_ROUNDS : 1 }, () => faults).flat();
 }
 
@@ -86,7 +86,7 @@ async function injectFaults(workload: Workload, define: Define): Promise<void> {
   for (const fault of listFaults(workload.scene)) {
     const { crashes } = workload.history;
     const before = crashes.length;
-    const isMissing = () => fault.kind !== 'lost answer' && crashes.length === before;
+    const isMissing = () => fault.kind !== 'lost response' && crashes.length === before;
     do await injectFault(workload, define, fault);
     while (isMissing() || discardIfRescued(workload.history));
     if (countLostUpdates(await collectEvidence(workload)).lost > 0) return;
@@ -102,7 +102,7 @@ async function injectFault(workload: Workload, define: Define, fault: Fault): Pr
   await until(() => !history.isCatchingUp, 'the long transaction to end');
   const victim = await define(await startVictim(scene, fault));
   await strike(scene, { ...fault, victim }, async (stop) => {
-    if (fault.kind === 'lost answer') history.count('commits that lost a response');
+    if (fault.kind === 'lost response') history.count('commits that lost a response');
     else await waitForTakeover(workload, { fault, victim, ...stop });
   });
   if (!victim.isAlive) return;

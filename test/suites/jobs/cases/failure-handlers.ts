@@ -324,7 +324,7 @@ export const FAILURE_HANDLER_CASES: Case[] = [
         retries: 0,
         async onFailure(tx) {
           await scene.writing('failed', replica)(tx);
-          if (++calls === 1) proxy.loseAnswers(COMMIT, 2);
+          if (++calls === 1) proxy.loseResponses(COMMIT, 2);
         },
       });
       await jobs.enqueue(undefined, { id: 'a' });

@@ -235,7 +235,7 @@ export const FENCE_CASES: Case[] = [
       const { replica, proxy } = await openBehindProxy();
       const losing = (text: string) => async (tx: unknown) => {
         await writing(text, replica)(tx);
-        proxy.loseAnswers(COMMIT, 1);
+        proxy.loseResponses(COMMIT, 1);
         return text;
       };
       assert.equal(await replica.holdfast.withIdempotencyKey('a', losing('once')), 'once');
@@ -252,7 +252,7 @@ export const FENCE_CASES: Case[] = [
         [
           await jobs.enqueueAndWait(undefined, { id: 'a' }),
           (await jobs.get('a'))!.attempts,
-          proxy.lostAnswers,
+          proxy.lostResponses,
         ],
         ['end', 1, 4],
       );
@@ -272,7 +272,7 @@ export const FENCE_CASES: Case[] = [
       const callback = async (tx: unknown) => {
         await writing('once', replica)(tx);
         // The MongoDB driver retries a commit once on its own, so two responses have to be lost.
-        proxy.loseAnswers(COMMIT, 2);
+        proxy.loseResponses(COMMIT, 2);
       };
       await fails(
         replica.holdfast.withIdempotencyKey('a', callback, { signal: abort.signal }),

@@ -241,7 +241,7 @@ const IDEMPOTENCY_CASES = [
       const sell = async (tx: unknown) => {
         await scene.writing('sold', replica)(tx);
         // The MongoDB driver retries a commit once on its own.
-        proxy.loseAnswers(COMMIT, 2);
+        proxy.loseResponses(COMMIT, 2);
       };
       const read = holdNext(replica, /"kind":"select","table":"idempotency_keys"/);
       const selling = replica.holdfast.withIdempotencyKey('a', sell);
@@ -253,7 +253,7 @@ const IDEMPOTENCY_CASES = [
     async "withIdempotencyKey doesn't return the result of a caller that reused its key"(scene) {
       const { replica, proxy } = await scene.openBehindProxy(BRIEF);
       const sell = async (tx: unknown) => {
-        proxy.loseAnswers(COMMIT, 2);
+        proxy.loseResponses(COMMIT, 2);
         return await scene.writing('first', replica)(tx);
       };
       const read = holdNext(replica, /"kind":"select","table":"idempotency_keys"/);

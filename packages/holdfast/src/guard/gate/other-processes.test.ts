@@ -53,7 +53,8 @@ async function start(program: string, filesMax?: number): Promise<ChildProcess> 
   return child;
 }
 
-const answerOf = async (child: ChildProcess): Promise<unknown> => (await once(child, 'message'))[0];
+const nextMessage = async (child: ChildProcess): Promise<unknown> =>
+  (await once(child, 'message'))[0];
 
 const socketsOf = ({ pid }: ChildProcess): string[] =>
   readdirSync(join(root, 'operations')).filter((name) => name.startsWith(`${pid}-`));
@@ -100,11 +101,11 @@ describe('operations in several processes', () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock });
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const newer = turnstile.enter(held(34), 'r');
     const tryOlder = (): Promise<unknown> => {
       other.send(33);
-      return answerOf(other);
+      return nextMessage(other);
     };
     await expect.poll(tryOlder, SOON).toBe('stale-token');
     expect(clock.pending).toBe(1);
@@ -115,7 +116,7 @@ describe('operations in several processes', () => {
   it('finish before a newer token is accepted, even if the high-water mark has already advanced', async () => {
     const clock = new ManualClock();
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
     expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ accepted: true });
     const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
@@ -129,14 +130,14 @@ describe('operations in several processes', () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100 });
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const own = await turnstile.enter(held(33), 'r');
     const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
     await marks.raise(grant, 'reusable', 0);
     const newer = turnstile.enter(held(34), 'r');
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
-    expect(await answerOf(other)).toBe(
+    expect(await nextMessage(other)).toBe(
       'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
     );
     expect(own.signal.aborted).toBe(true);
@@ -149,12 +150,12 @@ describe('operations in several processes', () => {
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock, drain: 100, abortTimeout: 50 });
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const newer = turnstile.enter(held(34), 'r');
     newer.catch(() => {});
     await expect.poll(() => clock.pending, SOON).toBe(1);
     clock.advance(100);
-    expect(await answerOf(other)).toBe(
+    expect(await nextMessage(other)).toBe(
       'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
     );
     clock.advance(50);
@@ -170,7 +171,7 @@ describe('operations in several processes', () => {
     async () => {
       const clock = new ManualClock();
       const other = await start(FULL, 200);
-      expect(await answerOf(other)).toBe('full');
+      expect(await nextMessage(other)).toBe('full');
       const [socket] = socketsOf(other);
       const turnstile = new Turnstile(marks, { clock, drain: 100 });
       const newer = turnstile.enter(held(34), 'r');
@@ -182,7 +183,7 @@ describe('operations in several processes', () => {
       );
       clock.advance(100);
       other.send('free');
-      const first = Promise.race([newer.then(() => 'newer is in'), answerOf(other)]);
+      const first = Promise.race([newer.then(() => 'newer is in'), nextMessage(other)]);
       expect(await first).toBe(
         'Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.',
       );
@@ -200,7 +201,7 @@ describe('operations in several processes', () => {
       process.on('message', () => {});
       process.send('in');
     `);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const turnstile = new Turnstile(marks, { drain: 10, abortTimeout: 10 });
     const tryNewer = (): Promise<string> =>
       turnstile.enter({ lock: name, token: 34 }, name).then(
@@ -213,7 +214,7 @@ describe('operations in several processes', () => {
 
   it("don't wait for a stopped process that has no operation under the same lock", async () => {
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     other.kill('SIGSTOP');
     const clock = new ManualClock();
     const turnstile = new Turnstile(marks, { clock });
@@ -226,14 +227,14 @@ describe('operations in several processes', () => {
     (await newer).leave();
     // The other process only responds to this after its first operation has finished.
     other.send(35);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     other.kill('SIGSTOP');
     (await turnstile.enter(held(36), 'r')).leave();
   });
 
   it("don't block a newer token if they finished but failed to delete their file", async () => {
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const folder = join(root, 'operations');
     const [file] = readdirSync(folder).filter((name) => name.includes('_'));
     other.send(0);
@@ -251,7 +252,7 @@ describe('operations in several processes', () => {
       process.on('message', () => {});
       process.send('in');
     `);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     const turnstile = new Turnstile(marks, { kind: grant.kind, drain: 0, abortTimeout: 0 });
     const second = await turnstile.enter({ ...grant, token: 34 }, 'r', 'fence');
     (await turnstile.acceptLocks({ ...grant, token: 35 })).leave();
@@ -272,7 +273,7 @@ describe('operations in several processes', () => {
 
   it('are rejected with an old token once another process has used a newer one', async () => {
     const other = await start(HOLDER);
-    expect(await answerOf(other)).toBe('in');
+    expect(await nextMessage(other)).toBe('in');
     other.send(0);
     const turnstile = new Turnstile(marks, { clock: new ManualClock() });
     (await turnstile.enter(held(34), 'r')).leave();
@@ -282,7 +283,7 @@ describe('operations in several processes', () => {
       [34, 'in'],
     ]) {
       other.send(token!);
-      expect(await answerOf(other)).toBe(answer);
+      expect(await nextMessage(other)).toBe(answer);
     }
   });
 

@@ -62,11 +62,11 @@ it('rejects an upstream URL with a path, which the proxy would ignore', () => {
 
 it('closing the guard waits for the service to respond, even if the client has disconnected', async () => {
   const order: string[] = [];
-  let answerRequest: (() => void) | undefined;
+  let sendResponse: (() => void) | undefined;
   const service = createServer(async (request, response) => {
     await text(request);
     response.once('close', () => order.push('request ended'));
-    answerRequest = () => response.end('done');
+    sendResponse = () => response.end('done');
   });
   const http = guard();
   const proxy = proxyServer(http, { upstream: await listen(service) });
@@ -74,14 +74,14 @@ it('closing the guard waits for the service to respond, even if the client has d
   const client = new AbortController();
   const headers = { 'holdfast-token': '5' };
   const sent = fetch(url, { method: 'PUT', body: 'x', headers, signal: client.signal });
-  await expect.poll(() => answerRequest).toBeDefined();
+  await expect.poll(() => sendResponse).toBeDefined();
   client.abort();
   await expect(sent).rejects.toThrow();
   await new Promise((resolve) => proxy.close(resolve));
   const drained = http.close().then(() => order.push('drained'));
   await pause(50);
   order.push('answered');
-  answerRequest!();
+  sendResponse!();
   await drained;
   expect(order[0]).toBe('answered');
 });

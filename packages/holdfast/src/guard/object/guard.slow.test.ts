@@ -248,7 +248,7 @@ describe('the object store guard', () => {
 
   it('writes only once when responses are lost or the store asks for a retry', async () => {
     const guard = await open();
-    server.faults.loseAnswers = 3;
+    server.faults.loseResponses = 3;
     server.faults.conflicts = 2;
     await guard.withFence(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
     expect(await text(guard, 'f')).toBe('x');
@@ -315,7 +315,7 @@ describe('the object store guard', () => {
         writes++;
         if (answer === '503') return new Response('', { status: 503 });
         clock.advance(30_000);
-        throw new Error('no answer');
+        throw new Error('no response');
       };
       const store = { url: server.url, fetch: send };
       // Without jitter, each backoff has its full length.
@@ -351,7 +351,7 @@ describe('the object store guard', () => {
         const again = request.clone();
         if (trouble === 'a late request') {
           late = new Promise((resolve) => setTimeout(resolve, 50)).then(() => fetch(again));
-          throw new Error('no answer');
+          throw new Error('no response');
         }
         await fetch(request);
         if (trouble !== 'a newer holder') return new Response('', { status: 500 });

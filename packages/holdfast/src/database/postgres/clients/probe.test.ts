@@ -66,7 +66,7 @@ describe.skipIf(!hasPostgres)('a connection that is lost during the startup chec
     onTestFinished(async () => void (await orm.close()));
     await (await createHoldfast(orm.client)).close();
     for (const step of steps) {
-      proxy.loseAnswers(step, 1);
+      proxy.loseResponses(step, 1);
       const starting = createHoldfast(orm.client);
       await expect(starting, `${step}`).rejects.toMatchObject({ code: 'unavailable' });
     }
