@@ -24,9 +24,10 @@ const OPTIONS = {
  * can't do, because it can't point outside a package.
  */
 export function resolve(name, context, next) {
+  // Compiled code, such as a benchmark, has to import other compiled code.
+  if (context.parentURL?.endsWith('.js')) return next(name, context);
   if (name.startsWith(SUPPORT_ALIAS)) return next(name.replace(SUPPORT_ALIAS, SUPPORT), context);
-  if (!context.parentURL?.startsWith(PACKAGES) || context.parentURL.endsWith('.js'))
-    return next(name, context);
+  if (!context.parentURL?.startsWith(PACKAGES)) return next(name, context);
   return next(name, { ...context, conditions: ['holdfast/source', ...context.conditions] });
 }
 

@@ -22,7 +22,7 @@ export async function startChild<T>(
 
 export function nextMessage<T>(child: ChildProcess): Promise<T> {
   return new Promise((resolve, reject) => {
-    const onExit = (): void => reject(new Error('a child process exited before it answered'));
+    const onExit = (): void => reject(new Error('a child process exited before it responded'));
     child.once('exit', onExit);
     child.once('message', (message) => {
       child.off('exit', onExit);
