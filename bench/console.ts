@@ -81,7 +81,7 @@ async function timeFirstScreen(context: Context, url: string): Promise<number> {
     const address = await startConsole(context, url);
     const beganMs = performance.now();
     await page.goto(address);
-    await page.getByText('10,000 held').waitFor();
+    await page.getByRole('link', { name: '10,000 Locks held' }).waitFor();
     timesMs.push(performance.now() - beganMs);
   }
   return quantile(timesMs, 0.5);
