@@ -10,7 +10,7 @@ permissions:
 jobs:
   prove:
     runs-on: ubuntu-latest
-    timeout-minutes: 260
+    timeout-minutes: 280
     # The tests install servers from Debian, and need root for network namespaces and loop mounts.
     container:
       image: node:26-bookworm
@@ -28,3 +28,5 @@ jobs:
       - run: for guard in http stream cache; do npm run prove -- paused-holder --guard $guard; done
       - run: for name in postgres redis etcd; do npm run prove -- conformance --backend $name; done
       - run: HOLDFAST_TEST_LONG=1 npm test -- --all primitives.slow costs.slow
+      # Only checks that each benchmark still runs. Exit code 2 means that it missed a speed target.
+      - run: for file in bench/*.ts; do npm run bench -- $(basename $file .ts) --quick || [ $? = 2 ]; done
