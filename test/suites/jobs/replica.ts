@@ -81,8 +81,9 @@ export class Replica implements Clock {
   }
 
   /**
-   * Stops the clock and the timers, so the process doesn't renew its leases and believes that no
-   * time has passed.
+   * Stops the clock and the timers, so the process believes that no time has passed and skips its
+   * regular lease renewals. On PostgreSQL, it still acts on notifications, so it may renew its
+   * lease or take a job. Use `failRequests` to prevent that.
    */
   freeze(): void {
     this.#frozenAtMs = realClock.now();
