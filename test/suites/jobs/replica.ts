@@ -130,6 +130,19 @@ export class Replica implements Clock {
   }
 
   /**
+   * Throws a connection error instead of sending the next matching statements. They reach the
+   * database late, right before the statements that match after them.
+   */
+  delayRequest(pattern: RegExp): Promise<void> {
+    return new Promise((resolve) => {
+      void this.once(pattern, (sendLate) => {
+        resolve(this.once(pattern, (send) => sendLate().then(send)));
+        return Promise.reject(outage());
+      });
+    });
+  }
+
+  /**
    * Fails all matching statements with a connection error, until you call the returned function.
    */
   failRequests(pattern = /./): () => void {

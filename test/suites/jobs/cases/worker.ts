@@ -8,19 +8,7 @@ import { prepareJobs } from '../../../../packages/holdfast/src/jobs/enqueue.ts';
 import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
 import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import {
-  type Case,
-  cases,
-  fail,
-  hang,
-  JOB,
-  jobsFor,
-  RENEWAL,
-  range,
-  Stop,
-  TAKE,
-  until,
-} from '../scene.ts';
+import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
 /**
  * A short TTL for the cases that have to wait for several TTLs. `prove jobs` covers the same
@@ -29,6 +17,7 @@ import {
 const SHORT = { ttl: 4_000 } as const;
 /** With this TTL, the lease only ages when a case moves the clock. */
 const LONG = { ttl: 600_000 } as const;
+const RENEWAL = /"kind":"update","table":"workers"/;
 
 export const WORKER_CASES: Case[] = [
   ...cases([], {
@@ -154,6 +143,30 @@ export const WORKER_CASES: Case[] = [
       const lost = own.loseResponse(TAKE);
       holdfast.defineJob(JOB, nothing, { atMostOnce: true });
       await Promise.all([lost, untilJob('a', 'completed')]);
+    },
+    async "a claim that only reaches the database after its timeout doesn't count as an attempt"({
+      holdfast,
+      own,
+      untilJob,
+    }) {
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+      const arrived = own.delayRequest(TAKE);
+      holdfast.defineJob(JOB, nothing, { atMostOnce: true });
+      await arrived;
+      assert.equal((await untilJob('a', 'completed')).attempts, 1);
+    },
+    async "an `atMostOnce` job doesn't run again if both its claim's response and its result are lost"({
+      holdfast,
+      own,
+      changeRow,
+      untilJob,
+    }) {
+      await holdfast.defineJob(JOB).enqueue(undefined, { id: 'a' });
+      const lost = own.loseResponse(TAKE);
+      holdfast.defineJob(JOB, nothing, { atMostOnce: true });
+      await Promise.all([lost, untilJob('a', 'completed')]);
+      await changeRow('a', { state: 'running' });
+      assert.equal((await untilJob('a', 'failed')).attempts, 1);
     },
     async "a worker requeues a job that's marked as running on it but has no attempt in progress"({
       holdfast,

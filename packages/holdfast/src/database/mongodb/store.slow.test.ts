@@ -1,4 +1,5 @@
 /** Tests jobs and effects on a slow replica set. The other job tests are in test/suites/jobs. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
@@ -35,6 +36,38 @@ test.skipIf(!installed('mongod'))(
     onTestFinished(() => clearInterval(timer));
 
     expect(await holdfast.effect('a', () => 'paid')).toBe('paid');
+  },
+);
+
+test.skipIf(!installed('mongod'))(
+  "a claim that takes more than a second to reach a majority doesn't fail an `atMostOnce` job",
+  { timeout: 180_000 },
+  async () => {
+    await using server = await startMongo();
+    await using client = new MongoClient(server.url);
+    await using holdfast = await createHoldfast(client.db(), { log() {} });
+    await holdfast.defineJob('import').enqueue(undefined, { id: 'a' });
+    const setFailPoint = (mode: string) =>
+      client.db('admin').command({ configureFailPoint: 'disableSnapshotting', mode });
+    // Stop the majority from advancing during the first claim, and for another second afterward,
+    // while the worker checks whether that claim took any jobs.
+    const { updateMany } = Collection.prototype;
+    const spy = vi.spyOn(Collection.prototype, 'updateMany');
+    onTestFinished(() => spy.mockRestore());
+    let resumed: Promise<unknown> | undefined;
+    spy.mockImplementation(async function (this: Collection, filter, ...others) {
+      const send = () => updateMany.call(this, filter, ...others);
+      if (resumed || filter.state !== 'waiting') return await send();
+      await setFailPoint('alwaysOn');
+      return await send().finally(() => {
+        resumed = sleep(1_000).then(() => setFailPoint('off'));
+      });
+    });
+
+    const jobs = holdfast.defineJob('import', (_, job) => job.attempt, { atMostOnce: true });
+    await eventually(() => resumed !== undefined, 'the first claim', 60_000);
+    await resumed;
+    expect(await jobs.enqueueAndWait(undefined, { id: 'a' })).toBe(1);
   },
 );
 

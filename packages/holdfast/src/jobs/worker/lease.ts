@@ -8,7 +8,7 @@ import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { FencedAttempt } from '../effects/request.ts';
 import { ATTEMPT_COLUMNS, closeAttempt } from '../history.ts';
-import { afterHandOver, changeJob } from '../job-rows.ts';
+import { afterHandOver, changeJob, toGivenBack } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import type { Listener } from '../store/contract.ts';
 import type { PolledType, Rows } from '../store/schema.ts';
@@ -28,6 +28,8 @@ const VALID_PART = 0.9;
 /** If this fraction of the TTL has passed since the last renewal, handlers wait for a new one before they continue. */
 const FRESH_PART = 0.4;
 const DEADLINE_CHECKS_PER_TTL = 20;
+/** Limits memory use if requests to take jobs keep failing. The oldest requests are forgotten first. */
+const UNSURE_TAKES_MAX = 1_000;
 const COLUMNS = ['key', 'state', 'attempt_id'] as const;
 const STRAY_COLUMNS = [
   ...COLUMNS,
@@ -50,6 +52,8 @@ export class WorkerLease {
   readonly #connection: SideConnection;
   /** The attempt IDs for jobs that are being taken right now. */
   readonly #taking = new Set<string | null>();
+  /** Maps the attempt IDs from `recordUnsureTake` to the keys of the jobs that the worker found. */
+  readonly #unsureTakes = new Map<string | null, readonly string[]>();
   /**
    * The job types that this process polls for. `#storedNames` is the list that's currently in its
    * row.
@@ -113,6 +117,19 @@ export class WorkerLease {
     } finally {
       this.#taking.delete(attemptId);
     }
+  }
+
+  /**
+   * Call this when a request to take jobs has an unknown outcome. `found` lists the jobs that it's
+   * known to have taken. Others can show up later, because the request may still be in flight, or
+   * may not have reached a majority on MongoDB. Those jobs never start, so a renewal gives them back
+   * without counting an attempt.
+   */
+  recordUnsureTake(attemptId: string, found: readonly RunningJob[]): void {
+    const keys = found.map(({ key }) => key);
+    this.#unsureTakes.set(attemptId, keys);
+    if (this.#unsureTakes.size > UNSURE_TAKES_MAX)
+      this.#unsureTakes.delete(this.#unsureTakes.keys().next().value!);
   }
 
   add(attempt: LeasedAttempt): void {
@@ -324,11 +341,10 @@ export class WorkerLease {
     const read = select('jobs', { columns: STRAY_COLUMNS, where: stray });
     const [[row]] = await tables.run([read], limits);
     if (!row) return;
-    const change = closeAttempt(
-      tables,
-      { row, change: afterHandOver(row) },
-      { outcome: 'handed-over' },
-    );
+    const mayHaveStarted = this.#unsureTakes.get(row.attempt_id)?.includes(row.key) ?? true;
+    const change = mayHaveStarted
+      ? closeAttempt(tables, { row, change: afterHandOver(row) }, { outcome: 'handed-over' })
+      : toGivenBack(row);
     await changeJob(tables, { row, change }, limits);
   }
 }
