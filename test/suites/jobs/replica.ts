@@ -40,7 +40,7 @@ export function interceptStatements(): () => void {
     options,
   ) {
     const replica = replicas.get(this.host.clock)!;
-    replica.tables = this;
+    if (replica.tables !== this) replica.attach(this);
     return replica.intercept(JSON.stringify(statements), () =>
       send.call(this, statements, options),
     ) as never;
@@ -64,6 +64,7 @@ export class Replica implements Clock {
   #skippedMs = 0;
   readonly #timers = new Set<Timer>();
   readonly #lateTimers = new Set<Timer>();
+  readonly #lateNotifications: (() => void)[] = [];
 
   constructor(client: DatabaseClient, skewMs: number) {
     this.client = client;
@@ -80,10 +81,19 @@ export class Replica implements Clock {
     this.holdfast = await this.client.guard({ ...options, log, clock: this });
   }
 
+  /** Remembers the instance's tables, and intercepts its notifications so that `freeze` can hold them back. */
+  attach(tables: Tables): void {
+    this.tables = tables;
+    const store = tables.host.requireStore();
+    const connect = store.connect?.bind(store);
+    if (!connect) return;
+    store.connect = (signal, listener) =>
+      connect(signal, listener && ((message) => this.#deliver(() => listener(message))));
+  }
+
   /**
-   * Stops the clock and the timers, so the process believes that no time has passed and skips its
-   * regular lease renewals. On PostgreSQL, it still acts on notifications, so it may renew its
-   * lease or take a job. Use `failRequests` to prevent that.
+   * Stops the clock, and holds back timers and notifications until `thaw`. The process believes
+   * that no time has passed, so it doesn't renew its lease or poll for jobs.
    */
   freeze(): void {
     this.#frozenAtMs = realClock.now();
@@ -103,6 +113,7 @@ export class Replica implements Clock {
   thaw(): void {
     this.#frozenAtMs = undefined;
     for (const timer of this.#lateTimers) timer.fire();
+    for (const notify of this.#lateNotifications.splice(0)) notify();
   }
 
   /** Intercepts the next statements that match, and resolves when `act` has settled. */
@@ -187,5 +198,10 @@ export class Replica implements Clock {
     this.#timers.add(timer);
     if (!background) this.foregroundTimers.add(timer);
     return cancel;
+  }
+
+  #deliver(notify: () => void): void {
+    if (this.#frozenAtMs) this.#lateNotifications.push(notify);
+    else notify();
   }
 }

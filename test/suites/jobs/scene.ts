@@ -38,7 +38,6 @@ interface ReplicaOptions extends HoldfastOptions {
 /** The name of the job in most cases. */
 export const JOB = 'import';
 export const TAKE = /"increment":"attempts"/;
-export const RENEWAL = /"kind":"update","table":"workers"/;
 export const INTENT = /"table":"effects".*"state":"called"/;
 export const RESPONSE = /"set":\{"response"/;
 /** Matches a commit in each database's wire protocol. */

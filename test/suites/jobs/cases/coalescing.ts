@@ -9,7 +9,7 @@ import { BATCH_ROWS } from '../../../../packages/holdfast/src/jobs/store/tables.
 import { fails, stayInside } from '../../database/scene.ts';
 import { holdNext, KEY, keyed, untilDispatched } from '../keys.ts';
 import type { Replica } from '../replica.ts';
-import { type Case, cases, fail, JOB, RENEWAL, range, Stop } from '../scene.ts';
+import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
 
 const COALESCE = { coalesce: true } as const;
 const READ_NEXT = /"position","payload_hash"\]/;
@@ -181,9 +181,6 @@ export const COALESCING_CASES: Case[] = [
         await frozen.reached;
         await untilDispatched(own);
         old.freeze();
-        // Freezing only stops timers. On PostgreSQL, the restart's notification would still make
-        // the worker renew its lease, find out that it was replaced, and compete for the job again.
-        const allowRenewals = old.failRequests(RENEWAL);
         await holdfast.jobs.restart(JOB, id);
         const jobs = holdfast.defineJob(JOB, (_, job) => stop.wait().then(() => job.id));
         await stop.reached;
@@ -193,7 +190,6 @@ export const COALESCING_CASES: Case[] = [
         // Wait for any write to finish first, because the worker finds out that it was replaced as
         // soon as it thaws.
         await setImmediate().then(() => absorbing);
-        allowRenewals();
         old.thaw();
         await old.holdfast.close();
         stop.release();
