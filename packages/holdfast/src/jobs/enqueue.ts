@@ -240,7 +240,8 @@ function* insertJobs(insertion: Insertion, rows: readonly NewJob[]): Steps<void>
   // Without a transaction, the first jobs of a list may run before the rest are stored, so ordered jobs have to stay in order.
   const keepsOrder = !isInTransaction && rows.some((row) => row.ordering_hash);
   const stamped = yield* stamp(tables, keepsOrder ? firsts : sortByKey(firsts));
-  for (const batch of splitBySize(stamped, insertRowsMax)) yield* insertBatch(insertion, batch);
+  for (const part of keepsOrder ? splitAfterUniqueJobs(stamped) : [stamped])
+    for (const batch of splitBySize(part, insertRowsMax)) yield* insertBatch(insertion, batch);
   for (const [key, first] of repeats) duplicates.set(key, duplicates.get(first.key) ?? first);
 }
 
@@ -357,6 +358,26 @@ function* retire(
     yield insert('jobs', [toRetired({ ...row, ...large })]);
   }
   yield remove('jobs', { where });
+}
+
+/**
+ * A job with a unique key may need a second insert, if another job blocks the first one and then
+ * finishes. Later jobs with the same ordering key could run in the meantime, so this puts them in a
+ * separate part of the list.
+ */
+function* splitAfterUniqueJobs(rows: readonly NewJob[]): Generator<NewJob[]> {
+  let part: NewJob[] = [];
+  const orderingHashes = new Set<NewJob['ordering_hash']>();
+  for (const row of rows) {
+    if (orderingHashes.has(row.ordering_hash)) {
+      yield part;
+      part = [];
+      orderingHashes.clear();
+    }
+    part.push(row);
+    if (row.unique_hash && row.ordering_hash) orderingHashes.add(row.ordering_hash);
+  }
+  yield part;
 }
 
 function* splitBySize(rows: readonly NewJob[], rowsMax: number): Generator<NewJob[]> {

@@ -111,6 +111,28 @@ const ORDER_CASES = cases([], {
       ids,
     );
   },
+  async "enqueueMany keeps its order if another job briefly takes the first job's unique key"({
+    holdfast,
+    open,
+    untilJob,
+  }) {
+    const ran: string[] = [];
+    const jobs = holdfast.defineJob(JOB, recording(ran));
+    const producer = await open();
+    // The rival blocks the first insert, and is gone by the time the producer looks for it.
+    void producer.once(/"kind":"insert"/, async (send) => {
+      await jobs.enqueue(undefined, { id: 'rival', uniqueKey: 'sync', delay: '1h' });
+      const result = await send();
+      await holdfast.jobs.cancel(JOB, 'rival');
+      if (await jobs.get('b')) await untilJob('b', 'completed');
+      return result;
+    });
+    await producer.holdfast
+      .defineJob(JOB)
+      .enqueueMany([...keyed('a', { ...KEY, uniqueKey: 'sync' }), ...keyed('b')]);
+    await Promise.all([untilJob('a', 'completed'), untilJob('b', 'completed')]);
+    assert.deepEqual(ran, [...'ab']);
+  },
   async "jobs enqueued in a transaction keep their order, and run after another process's earlier jobs"({
     holdfast,
     own,
