@@ -120,7 +120,7 @@ const ORDER_CASES = cases([], {
     const jobs = holdfast.defineJob(JOB, recording(ran));
     const producer = await open();
     // The rival blocks the first insert, and is gone by the time the producer looks for it.
-    void producer.once(/"kind":"insert"/, async (send) => {
+    const blocked = producer.once(/"kind":"insert"/, async (send) => {
       await jobs.enqueue(undefined, { id: 'rival', uniqueKey: 'sync', delay: '1h' });
       const result = await send();
       await holdfast.jobs.cancel(JOB, 'rival');
@@ -130,7 +130,7 @@ const ORDER_CASES = cases([], {
     await producer.holdfast
       .defineJob(JOB)
       .enqueueMany([...keyed('a', { ...KEY, uniqueKey: 'sync' }), ...keyed('b')]);
-    await Promise.all([untilJob('a', 'completed'), untilJob('b', 'completed')]);
+    await Promise.all([blocked, untilJob('a', 'completed'), untilJob('b', 'completed')]);
     assert.deepEqual(ran, [...'ab']);
   },
   async "jobs enqueued in a transaction keep their order, and run after another process's earlier jobs"({
