@@ -94,6 +94,12 @@ export const BUGS = {
         'await job.complete(',
         'await job.saveCheckpoint(job.checkpoint, ',
       ],
+      // The model's schedule has no initial checkpoint, so `saveCheckpoint` would just throw there.
+      [
+        'worker/failure-handler.ts',
+        'coalesce: false,',
+        "coalesce: false, initialCheckpoint: definition.initialCheckpoint ?? 'null',",
+      ],
     ],
   },
   "a retried job doesn't take its unique key back": {
