@@ -25,7 +25,7 @@ interface Timer {
 
 const replicas = new WeakMap<Clock, Replica>();
 
-function outage(): HoldfastError {
+export function outage(): HoldfastError {
   return new HoldfastError('unavailable', 'the connection was lost', { outcome: 'unknown' });
 }
 

@@ -4,10 +4,30 @@
  */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Failure, NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
-import { fails } from '../../database/scene.ts';
-import { isBlocked, KEY, keyed } from '../keys.ts';
-import { type Case, COMMIT, cases, fail, hang, JOB, type Scene, Stop, until } from '../scene.ts';
+import {
+  type Failure,
+  type Job,
+  NonRetryableError,
+} from '../../../../packages/holdfast/src/index.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { holdNext, isBlocked, KEY, keyed } from '../keys.ts';
+import { outage } from '../replica.ts';
+import {
+  type Case,
+  COMMIT,
+  cases,
+  fail,
+  hang,
+  INTENT,
+  JOB,
+  type Scene,
+  Stop,
+  until,
+} from '../scene.ts';
+
+const GIVE_UP = /"failure_handler":"pending"/;
+const JOB_UPDATE = /"kind":"update","table":"jobs"/;
+const WITHDRAWAL = /"state":"unused"/;
 
 /** Returns an `onFailure` handler that adds a row, and the failures that it was called with. */
 function recordFailures({ writing }: Scene) {
@@ -250,6 +270,85 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       await jobs.stop();
       assert.equal((await untilJob('cancelled', 'cancelled')).failureHandler, undefined);
       assert.deepEqual(failures, []);
+    },
+
+    async "onFailure isn't told about an effect that was aborted before its call started"(scene) {
+      const { own } = scene;
+      const { failures, onFailure } = recordFailures(scene);
+      const [sending, aborted] = [new Stop(), new Stop()];
+      let intent: string | undefined;
+      let hasArrived = false;
+      // The intent is still on its way when the job gives up, and its withdrawal is slow. The intent
+      // arrives just before the withdrawal or the record of the failure, whichever is sent first.
+      own.intercept = async (text, send) => {
+        if (!intent && INTENT.test(text)) {
+          intent = text;
+          await Promise.all([sending.wait(), aborted.wait()]);
+          throw outage();
+        }
+        if (WITHDRAWAL.test(text)) await sleep(1_000);
+        if (!hasArrived && (WITHDRAWAL.test(text) || GIVE_UP.test(text))) {
+          hasArrived = true;
+          await own.tables.send(JSON.parse(intent!));
+        }
+        return await send();
+      };
+      const handler = async (_: undefined, job: Job<unknown>) => {
+        job.signal.addEventListener('abort', aborted.release);
+        job.effect('charge', fail).catch(nothing);
+        await sending.reached;
+        sending.release();
+        fail();
+      };
+      const jobs = scene.holdfast.defineJob(JOB, handler, { retries: 0, onFailure });
+      await jobs.enqueue(undefined, { id: 'a' });
+      await scene.untilJob('a', 'failed');
+      assert.deepEqual([hasArrived, failures[0]!.effectsInDoubt], [true, []]);
+    },
+
+    async "a paused worker can't start an effect while a takeover is failing its job"(scene) {
+      const { failures, onFailure } = recordFailures(scene);
+      const [paused, stop] = [await scene.open(), new Stop()];
+      let calls = 0;
+      let charging: Promise<unknown> | undefined;
+      const handler = (_: undefined, job: Job<unknown>) => {
+        charging = stop.wait().then(() => job.effect('charge', () => ++calls && fail()));
+        return charging;
+      };
+      await paused.holdfast.defineJob(JOB, handler, { onFailure }).enqueue(undefined, { id: 'a' });
+      await stop.reached;
+      await scene.changeRow('a', { crashes: 4 });
+      await scene.loseWorker(paused, 'a');
+      // Let the effect run after the takeover has found no open calls, but before the job fails.
+      paused.failRequests(JOB_UPDATE);
+      const takeover = holdNext(scene.own, GIVE_UP);
+      scene.holdfast.defineJob(JOB, fail, { onFailure });
+      await takeover.reached;
+      stop.release();
+      await assert.rejects(charging!);
+      assert.equal(calls, 0);
+      await scene.untilEffect('charge', 'unused');
+      await takeover.resume();
+      await scene.untilJob('a', 'failed');
+      assert.deepEqual([failures[0]!.reason, failures[0]!.effectsInDoubt], ['crash', []]);
+    },
+
+    async 'onFailure still runs if the worker that takes over the job stops halfway'(scene) {
+      const { failures, onFailure } = recordFailures(scene);
+      const [lost, interrupted, started] = [await scene.open(), await scene.open(), new Stop()];
+      const jobs = lost.holdfast.defineJob(JOB, started.wait, { onFailure });
+      await jobs.enqueue(undefined, { id: 'a' });
+      await started.reached;
+      await scene.changeRow('a', { crashes: 4 });
+      await scene.loseWorker(lost, 'a');
+      const takeover = holdNext(interrupted, GIVE_UP);
+      interrupted.holdfast.defineJob(JOB, fail, { onFailure });
+      await takeover.reached;
+      scene.holdfast.defineJob(JOB, fail, { onFailure });
+      await scene.untilJob('a', 'failed');
+      await takeover.resume();
+      await scene.expectRows('failed a');
+      assert.equal(failures[0]!.reason, 'crash');
     },
 
     async "an atMostOnce job's onFailure is told which effects are in doubt"(scene) {

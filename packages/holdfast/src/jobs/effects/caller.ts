@@ -174,7 +174,7 @@ export class Caller {
     // `store` will need a pool connection, so hold off on the call while the pool is exhausted.
     const via = options.store ? 'pool' : undefined;
     let mayBeWritten = false;
-    try {
+    const writeIntent = async () => {
       // Check the attempt after writing the intent. That way, a cancellation either stops the call
       // or happens after the intent is recorded.
       const checks = attempt ? [attempt.selectState()] : [];
@@ -187,12 +187,15 @@ export class Caller {
         count === 1 ? intent.row : await this.#tables.readConfirmed('effects', key, limits);
       attempt?.confirm(current![0]?.state);
       return { row, isOwn: row?.call_id === intent.row.call_id && row.state === 'called' };
-    } catch (error) {
+    };
+    const writing = writeIntent();
+    const writtenOrWithdrawn = writing.catch(async (error) => {
       // Withdraw the intent, since only this process knows that the call will never be made.
       if (mayBeWritten || Object(error).outcome === 'unknown')
-        this.#withdraw({ row: intent.row, before }).catch(() => {});
-      throw error;
-    }
+        await this.#withdraw({ row: intent.row, before }).catch(() => {});
+    });
+    attempt?.noteIntent(writtenOrWithdrawn);
+    return await writing;
   }
 
   #prepareIntent(before: EffectRow | undefined): Write {

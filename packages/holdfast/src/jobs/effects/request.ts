@@ -29,12 +29,14 @@ export interface EffectServices {
 export interface FencedAttempt extends Pick<Host, 'commit'> {
   readonly job: JobId;
   readonly row: Pick<JobRow, 'enqueue_id'>;
-  /** A query for the job's state. It finds nothing if a newer attempt has started, or if the database lost one of our commits. */
+  /** A query for the job's state. It finds nothing if another worker is taking the job over, if a newer attempt has started, or if the database lost one of our commits. */
   selectState(): Statement<Pick<JobRow, 'state'>[]>;
   /** Aborts the attempt unless that query found the job `running`, or if the worker's lease has expired. */
   confirm(state: JobRow['state'] | undefined): void;
   /** Registers an external call, which continues even if the attempt is aborted. The promise must not reject. */
   noteCall(call: Promise<unknown>): void;
+  /** Registers the write that comes before an external call. The promise resolves once that write has succeeded or been withdrawn, and must not reject. */
+  noteIntent(intent: Promise<unknown>): void;
 }
 
 export interface EffectRequest {

@@ -9,6 +9,7 @@ import {
   attemptTag,
   CANNOT_EVICT,
   type JobChange,
+  type SeenJob,
   toResumed,
   updateJob,
 } from '../job-rows.ts';
@@ -19,6 +20,7 @@ import { logEnding, TAKEN_COLUMNS } from './endings.ts';
 
 const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'payload' && name !== 'checkpoint');
 const CHECK_IN_DOUBT_EVERY_MS = 30_000;
+const NO_WORKER = '00000000-0000-0000-0000-000000000000';
 
 /**
  * Records a crash for each job that a dead worker was running, which makes the job due again. We
@@ -42,12 +44,24 @@ export async function takeOver(
         worker: host.holder,
       });
     const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database.`;
-    const next = await holdIfInDoubt(tables, { row, change: afterCrash(row) }, {});
+    const crashed = afterCrash(row);
+    if (crashed.state === 'failed') await detachFromWorker(tables, row);
+    const next = await holdIfInDoubt(tables, { row, change: crashed }, {});
     const change = closeAttempt(tables, { row, change: next }, { outcome: 'crash', error });
     const [count] = await tables.send([updateJob(tables, row, change)]);
     if (count === 1) logEnding(tables, { row, change }, { kind: 'crash', error });
   };
   await Promise.allSettled(rows.map(release));
+}
+
+/**
+ * Keeps a worker that was only paused from starting another effect. Without this, it could start
+ * one after we've looked for open calls, but before the job fails. The job stays `running` on a
+ * worker that doesn't exist, so if we crash now, another worker takes it over.
+ */
+async function detachFromWorker(tables: Tables, { key, attempt_id }: SeenJob): Promise<void> {
+  const where = { key, state: 'running', attempt_id } as const;
+  await tables.send([update('jobs', { where, set: { worker: NO_WORKER } })]);
 }
 
 /**
