@@ -324,6 +324,9 @@ describe.each(Object.keys(CACHES))('the cache agent with a real %s (Debian)', (k
       Object.assign(state, { isVersioned: false, headers: { 'holdfast-token': '7' } });
       for (const slow of ['delayMs', 'holdMs']) {
         await agent.purge(held(7), '/page');
+        // The agent has just fetched the page to verify its purge. Wait for the cache to store that
+        // copy before we remove it, or the next request might not reach the origin.
+        await get();
         await caches[0]!.purge('/page');
         const { requests, version } = state;
         Object.assign(state, { [slow]: 300 });
