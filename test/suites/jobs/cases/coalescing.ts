@@ -7,9 +7,9 @@ import { setImmediate } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
 import { BATCH_ROWS } from '../../../../packages/holdfast/src/jobs/store/tables.ts';
 import { fails, stayInside } from '../../database/scene.ts';
-import { holdNext, KEY, keyed, untilDispatched } from '../keys.ts';
+import { CLEAR, holdNext, KEY, keyed, readRow, untilDispatched } from '../keys.ts';
 import type { Replica } from '../replica.ts';
-import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
+import { type Case, cases, fail, JOB, range, Stop, until } from '../scene.ts';
 
 const COALESCE = { coalesce: true } as const;
 const READ_NEXT = /"position","payload_hash"\]/;
@@ -47,6 +47,29 @@ export const COALESCING_CASES: Case[] = [
       const { state, coalescedInto, attempts } = (await jobs.get('c'))!;
       assert.deepEqual([state, coalescedInto, attempts], ['skipped', 'a', 0]);
       assert.equal((await jobs.enqueue(undefined, { id: 'c', ...KEY })).created, false);
+    },
+    async "a job doesn't coalesce while its dispatcher is updating the jobs behind it"({
+      holdfast,
+      own,
+      untilJob,
+    }) {
+      await holdfast.defineJob(JOB).enqueueMany(keyed('ab'));
+      let hasCoalesced = false;
+      own.intercept = (text, send) => {
+        hasCoalesced ||= READ_NEXT.test(text);
+        return send();
+      };
+      const update = holdNext(own, CLEAR);
+      holdfast.defineJob(JOB, returnId, COALESCE);
+      await update.reached;
+      await until('the worker to take the job', async () => {
+        return (await readRow(own, 'a')).attempts > 0;
+      });
+      // Let the worker read its response, which was sent before the response to this query.
+      await readRow(own, 'a');
+      assert.equal(hasCoalesced, false);
+      await update.resume();
+      await untilJob('b', 'skipped');
     },
     async 'coalescing stops at a different payload, so the last change always wins'({
       holdfast,
