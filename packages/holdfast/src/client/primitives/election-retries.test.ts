@@ -84,6 +84,56 @@ test('`lead` rejects if one of its guards has been closed', async () => {
   await expect(election.lead(fail, { guards: [{ fence }] })).rejects.toThrow('has been closed');
 });
 
+const DENIED = new HoldfastError('unauthenticated', 'The password is wrong.');
+
+test('`lead` rejects if the backend has never accepted its login', async () => {
+  const { backend, election } = setUp();
+  vi.spyOn(backend, 'open').mockRejectedValue(DENIED);
+  await expect(election.lead(fail)).rejects.toMatchObject({ code: 'unauthenticated' });
+});
+
+test.each(['leader', 'standby'])('`lead` outlasts rejected logins as the %s', async (role) => {
+  const { backend, election, locks, errors, elapse } = setUp();
+  if (role === 'standby') await election.campaign();
+  const callback = vi.fn(untilAborted);
+  const leading = election.lead(callback);
+  await elapse(1);
+  const open = vi.spyOn(backend, 'open').mockRejectedValue(DENIED);
+  for (const session of locks.context.sessions.live) session.lose('revoked', 'A test ended it.');
+  await elapse(4);
+  expect(errors).toContainEqual(expect.stringContaining(DENIED.message));
+
+  callback.mockClear();
+  open.mockRestore();
+  await elapse(15);
+  expect(callback).toHaveBeenCalledOnce();
+  await locks.close();
+  await leading;
+});
+
+test('`lead` retries any error from a guard once its callback has run', async () => {
+  const { election, errors, elapse } = setUp();
+  const fence = vi
+    .fn(async () => {})
+    .mockResolvedValueOnce()
+    .mockRejectedValueOnce(DENIED);
+  const callback = vi.fn().mockImplementationOnce(fail);
+  await Promise.all([election.lead(callback, { guards: [{ fence }] }), elapse(4)]);
+  expect(errors.at(-1)).toContain(DENIED.message);
+  expect(callback).toHaveBeenCalledTimes(2);
+});
+
+test.each(['unavailable', 'stale-token', 'conflict'] as const)(
+  '`lead` retries if a guard fails with `%s` before the first term',
+  async (code) => {
+    const { election, elapse } = setUp();
+    const fence = vi.fn().mockRejectedValueOnce(new HoldfastError(code, 'Not now.'));
+    const callback = vi.fn();
+    await Promise.all([election.lead(callback, { guards: [{ fence }] }), elapse(1)]);
+    expect(callback).toHaveBeenCalledOnce();
+  },
+);
+
 test('`lead` doubles its backoff after each failure, up to one TTL', async () => {
   const { election, clock, elapse } = setUp('5s');
   const startsMs: number[] = [];

@@ -3,12 +3,12 @@
  * fencing token.
  */
 
-import type { LockRequest } from '../../backend/contract.ts';
+import { isTransient, type LockRequest } from '../../backend/contract.ts';
 import { linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
 import { toText } from '../../base/thrown.ts';
 import { checkWitnesses } from '../../model/certification.ts';
-import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
 import { isNonRetryable } from '../../model/non-retryable.ts';
 import { checkCallback, checkOptions, checkSignal, type OptionNames } from '../../model/options.ts';
@@ -68,30 +68,22 @@ export interface Leader {
 /** Why a term ended early, or never began. */
 interface Interruption {
   /**
-   * `campaign` covers everything before the callback starts, including the guards. `loss` takes
-   * precedence over `callback`, because a callback that loses its leadership usually throws.
+   * The step that failed. `loss` takes precedence over `guards` and `callback`, because they usually
+   * throw when the leadership is lost.
    */
-  readonly cause: 'campaign' | 'callback' | 'loss';
+  readonly cause: 'campaign' | 'guards' | 'callback' | 'loss';
   readonly error: unknown;
   /** How long the callback ran. */
   readonly ledMs: number;
 }
 
-/** If a campaign fails with one of these codes, the next one would fail in the same way. */
-const SETUP_CODES: readonly ErrorCode[] = [
-  'invalid-argument',
-  'request-too-large',
-  'unsupported',
-  'unauthenticated',
-  'permission-denied',
-  'deadlock',
-  'wrong-lock',
-  'backend-mismatch',
-  'invalid-token',
-  'invalid-proof',
-  'corrupt',
-  'closed',
-];
+/** How much of the setup has worked so far in one call to `lead`. */
+interface Progress {
+  /** Whether the backend has ever accepted this call as a candidate. */
+  hasReachedBackend: boolean;
+  hasLed: boolean;
+}
+
 const FIRST_BACKOFF_MS = 1_000;
 
 export class Election {
@@ -140,8 +132,8 @@ export class Election {
    * backoff of at most one TTL.
    *
    * Resolves when the callback returns while still leading or after `resign`, when your `signal` aborts, or when the client
-   * closes. It only rejects if the callback throws `NonRetryableError`, an argument is invalid, the `within` lock is lost, or
-   * the setup can never work, such as a guard that belongs to another lock.
+   * closes. It only rejects if the callback throws `NonRetryableError`, the `within` lock is lost, or the setup is wrong from
+   * the start, such as an invalid argument, a wrong password, or a guard that belongs to another lock.
    *
    * @example
    * await locks.election('poller').lead(async ({ signal }) => {
@@ -192,20 +184,19 @@ export class Election {
 
   async #lead(callback: (leadership: Leadership) => unknown, options: LeadOptions): Promise<void> {
     const { signal, within } = options;
+    const progress: Progress = { hasReachedBackend: false, hasLed: false };
     let failures = 0;
     for (;;) {
-      const interruption = await this.#leadOnce(callback, options);
+      const interruption = await this.#leadOnce(callback, options, progress);
       if (!interruption) return;
       const { cause, error, ledMs } = interruption;
 
       const isCancelledFromOutside = within?.held && within.signal.aborted;
       if (signal?.aborted || isCancelledFromOutside || this.#context.closing()) {
-        if (cause !== 'campaign') this.#logUnlessAbort(error, signal);
+        if (cause === 'callback' || cause === 'loss') this.#logUnlessAbort(error, signal);
         return;
       }
-      if (isNonRetryable(error)) throw error;
-      // Only a campaign's error can prove a bad setup. A callback's may be about another lock.
-      if (cause === 'campaign' && HoldfastError.is(error, ...SETUP_CODES)) throw error;
+      if (isNonRetryable(error) || isBadSetup(interruption, progress)) throw error;
       within?.ensureHeld();
 
       if (ledMs >= HEALTHY_TERM_MS) failures = 0;
@@ -221,12 +212,22 @@ export class Election {
   async #leadOnce(
     callback: (leadership: Leadership) => unknown,
     { value, ...options }: LeadOptions,
+    progress: Progress,
   ): Promise<Interruption | undefined> {
     const { clock } = this.#context;
     let interruption: Interruption | undefined;
-    let hasLed = false;
+    let step = 'campaign' as 'campaign' | 'guards' | 'callback';
+    const onQueued = (): void => {
+      progress.hasReachedBackend = true;
+    };
+    const toGrant: LockTerms<Leadership>['toGrant'] = (init) => {
+      step = 'guards';
+      progress.hasReachedBackend = true;
+      return new Leadership(init);
+    };
     const serve = async (leadership: Leadership): Promise<void> => {
-      hasLed = true;
+      step = 'callback';
+      progress.hasLed = true;
       const startMs = clock.now();
       const cancelWarning = this.#warnIfCallbackContinues(leadership);
       try {
@@ -243,14 +244,15 @@ export class Election {
       }
     };
     try {
-      await runWithLock(this.#context, this.#toTerms(value), {
+      const terms = { ...this.#toTerms(value), onQueued, toGrant };
+      await runWithLock(this.#context, terms, {
         task: { callback: serve },
         options,
         limitsFencing: true,
       });
     } catch (error) {
-      if (hasLed) return interruption;
-      return { cause: HoldfastError.is(error, 'lock-lost') ? 'loss' : 'campaign', error, ledMs: 0 };
+      if (step === 'callback') return interruption;
+      return { cause: HoldfastError.is(error, 'lock-lost') ? 'loss' : step, error, ledMs: 0 };
     }
     return undefined;
   }
@@ -339,6 +341,19 @@ export class Election {
       yield leader;
     }
   }
+}
+
+/**
+ * Whether a step that has never worked failed in a way that waiting won't fix. Once a step has worked, even a rejected
+ * login is probably maintenance, so `lead` keeps trying.
+ */
+function isBadSetup({ cause, error }: Interruption, progress: Progress): boolean {
+  // We can't tell whether another library's error is transient.
+  if (!HoldfastError.is(error) || isTransient(error)) return false;
+  if (cause === 'campaign') return !progress.hasReachedBackend;
+  // A guard that rejects us in favor of another writer is working as it should.
+  const hasLostRace = HoldfastError.is(error, 'stale-token', 'conflict');
+  return cause === 'guards' && !progress.hasLed && !hasLostRace;
 }
 
 function leaderOf([first]: readonly LockRequest[]): Leader | undefined {
