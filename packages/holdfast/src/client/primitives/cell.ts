@@ -37,8 +37,9 @@ export class Cell {
    * If a response is lost, Holdfast retries without applying the write twice. But if the call times
    * out, is aborted, or loses its session first, it can throw an error whose `outcome` is
    * `'unknown'`. The write may then have been applied, or may still be applied later. It's safe to
-   * retry with the same version, because at most one of the two calls can succeed. If the retry
-   * returns `undefined`, read the cell to see whose write won.
+   * retry with the same version, because at most one of the two calls can succeed. Version 0 is the
+   * exception: it matches again once the cell is deleted, so both calls can create the cell. If the
+   * retry returns `undefined`, read the cell to see whose write won.
    *
    * Throws `invalid-argument` unless `version` is a non-negative integer and `value` is a string.
    * Don't store versions for later, because restoring a backup can change them.
