@@ -2,13 +2,16 @@
 
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { markOf } from '#support/marks.ts';
 import { grantOfStep, RULE_CASES } from '#support/rule-cases.ts';
 import { installed } from '#support/servers/daemon.ts';
+import { startProxy } from '#support/servers/proxy.ts';
 import { type Redis, startRedis } from '#support/servers/redis.ts';
+import { eventually } from '#support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { connect, HoldfastError } from '../../index.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { RedisWord } from './client.ts';
 import type { RedisRunOptions } from './guard.ts';
@@ -55,6 +58,57 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.get('{r}')).toBe('new');
     expect(await markOf(guard.fence)).toBe(34);
     expect(await markOf(guard.fence, { lock: 'other' })).toBe(0);
+  });
+
+  it('has an unknown outcome if another call in the callback is rejected', async () => {
+    const inner = new HoldfastError('unavailable', 'The connection was reset.');
+    const call = guard.withFence(held(1), () => Promise.reject(inner), { lock: 'r' });
+    await expect(call).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+  });
+
+  describe.each(['ioredis', 'node-redis'])('when the connection of %s goes silent', (name) => {
+    /** Only the guard's clock is manual, so the lock keeps being renewed. */
+    async function setUp() {
+      const proxy = await startProxy(Number(new URL(server.url).port));
+      const url = `redis://127.0.0.1:${proxy.port}`;
+      const own = name === 'ioredis' ? new IoRedis(url) : await createClient({ url }).connect();
+      const locks = await connect('memory:');
+      onTestFinished(async () => {
+        if (own instanceof IoRedis) own.disconnect();
+        else own.destroy();
+        await Promise.all([locks.close(), proxy.close()]);
+      });
+      const clock = new ManualClock();
+      const waitInVain = async (): Promise<void> => {
+        await eventually(() => proxy.swallowedBytes > 0, 'the request');
+        clock.advance(10_000);
+      };
+      return { proxy, locks, waitInVain, guard: await guardRedis(own, { locks, clock }) };
+    }
+
+    it('`withLock` gives up its lock if the token check gets no response', async () => {
+      const { proxy, locks, guard, waitInVain } = await setUp();
+      proxy.silence();
+      const call = expect(guard.withLock('r', () => {})).rejects;
+      await Promise.all([
+        call.toMatchObject({ code: 'unavailable', outcome: 'rejected' }),
+        waitInVain(),
+      ]);
+      expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
+    });
+
+    it('a burst of writes fails after one timeout, and the lock is released', async () => {
+      const { proxy, locks, guard, waitInVain } = await setUp();
+      const call = guard.withLock('r', (redis) => {
+        proxy.silence();
+        const write = () => redis.run([['INCR', '{r}']]).catch(({ outcome }) => outcome);
+        return Promise.all(Array.from({ length: 1_000 }, write));
+      });
+      await waitInVain();
+      const outcomes = await call;
+      expect([outcomes[0], outcomes.at(-1)]).toEqual(['unknown', 'rejected']);
+      expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
+    });
   });
 
   it('rejects a mistyped rule, which would otherwise let a token be reused', async () => {

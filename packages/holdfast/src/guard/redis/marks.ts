@@ -3,6 +3,7 @@
  * "run" is one call to `run` on the guard's handle.
  */
 import { toHex } from '../../base/bytes.ts';
+import { setResponseTimeout } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Duration } from '../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
@@ -17,6 +18,8 @@ import { CHECK_TOKEN, COUNT_KEYS, RESPONSE, SWEEP, SWEPT_MARKS_MAX } from './scr
 
 /** How many runs one guard can have in flight for one mark. */
 const RUNS_OPEN_MAX = 32;
+/** How long Redis has to respond before we assume that the connection is dead. */
+const RESPONSE_MS_MAX = 10_000;
 const NUMBERS_OF_MARK = ['token', 'readers', 'atMs'];
 /**
  * Matches the errors for a command that the server doesn't support or the user isn't allowed to
@@ -57,7 +60,7 @@ interface RedisMarksOptions {
 
 /** In these methods, `grants` represents a single grant, with one entry for each of its locks. */
 export class RedisMarks {
-  readonly #send: Send;
+  readonly #client: Send;
   readonly #verifier: GrantVerifier;
   readonly #markKey: (lock: string) => string;
   readonly #keyPrefix: string;
@@ -69,6 +72,8 @@ export class RedisMarks {
   #runs = 0;
   /** The number of the latest write that failed but could still reach Redis. */
   #lastLost = 0;
+  /** How many requests have timed out. */
+  #timeouts = 0;
   /** In a cluster, one script can't access both a mark and the guard's own keys. */
   #isCluster = false;
 
@@ -77,7 +82,7 @@ export class RedisMarks {
     verifier: GrantVerifier,
     { markKey = defaultMarkKey, markRetention, keyPrefix }: RedisMarksOptions,
   ) {
-    this.#send = send;
+    this.#client = send;
     this.#verifier = verifier;
     this.#markKey = markKey;
     this.#keyPrefix = keyPrefix;
@@ -143,6 +148,21 @@ export class RedisMarks {
     return this.#ensureAccepted(grants, response);
   }
 
+  /**
+   * Sends a request with a timeout, because Redis clients wait forever on a silent connection, and we'd keep renewing the
+   * lock meanwhile. Scripts can't block, so unlike with SQL, there's no slow request to tell it from.
+   */
+  readonly #send: Send = (words) =>
+    new Promise((resolve, reject) => {
+      const { clock } = this.#verifier;
+      const response = Promise.resolve(this.#client(words));
+      const cancel = setResponseTimeout(clock, { atMs: clock.now() + RESPONSE_MS_MAX }, () => {
+        this.#timeouts++;
+        reject(new Error(`there was no response in ${RESPONSE_MS_MAX} ms.`));
+      });
+      void response.then(resolve, reject).then(cancel);
+    });
+
   /** If `marks` is empty, this only pins the backend ID. */
   #checkToken(
     grant: VerifiedGrant,
@@ -203,9 +223,12 @@ export class RedisMarks {
     this.#open.set(mark, open);
     const number = ++this.#runs;
     const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.responded);
-    const response = turn.then(() =>
-      send({ field: this.#runsField, number, lowestOpen: open[0]!.number }),
-    );
+    const timeouts = this.#timeouts;
+    const response = turn.then(() => {
+      // Otherwise, every batch of waiting runs would take its own timeout to fail.
+      if (this.#timeouts > timeouts) throw notSentError();
+      return send({ field: this.#runsField, number, lowestOpen: open[0]!.number });
+    });
     const responded = Promise.allSettled([open.at(-1)?.responded, response]).then(() => {
       open.shift();
       if (open.length === 0) this.#open.delete(mark);
@@ -282,6 +305,11 @@ function parseMark(text: string): Mark {
   return JSON.parse(text, (name, value) =>
     NUMBERS_OF_MARK.includes(name) ? Number(value) : value,
   );
+}
+
+function notSentError(): HoldfastError {
+  const text = "The commands weren't sent, because Redis didn't respond to earlier ones.";
+  return new HoldfastError('unavailable', text);
 }
 
 /** The outcome is unknown, because Redis doesn't roll back the mark or the earlier commands. */
