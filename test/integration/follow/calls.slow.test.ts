@@ -33,6 +33,16 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(expected);
     });
 
+    test('has an unknown outcome if another call is rejected after a write', async () => {
+      const { holdfast, sell } = await shop.open();
+      const call = holdfast.follow(shop.seat, async () => {
+        await sell('ann');
+        await holdfast.withLock('', () => {});
+      });
+      await expect(call).rejects.toMatchObject({ code: 'invalid-argument', outcome: 'unknown' });
+      expect(await shop.sales()).toEqual(['ann']);
+    });
+
     test('rejects an invalid signal and a mistyped option', async () => {
       const { holdfast } = await shop.open();
       for (const options of [{ signal: new AbortController() }, { timeout: '5s' }])

@@ -221,7 +221,7 @@ function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): Certi
     );
   const read = async (path: string): Promise<State> => {
     const keys = [fileKey(path), markKey(holder)];
-    const state = await scope.read(() => inTurn([path], (call) => readFresh(call, keys)));
+    const state = await scope.run(() => inTurn([path], (call) => readFresh(call, keys)));
     checkMark(state.trie, holder);
     return state;
   };
@@ -232,7 +232,7 @@ function createHandle(holder: Holder, scope: CallbackScope, run: RunCall): Certi
       (one): Update => [one?.path, one?.data === null ? null : hashContent(one?.data)],
     );
     const paths = changes.map(([path]) => path);
-    await scope.write(() => inTurn(paths, (call) => commitChanges(call, holder, changes)));
+    await scope.run(() => inTurn(paths, (call) => commitChanges(call, holder, changes)));
   };
   return {
     stat: async (path) => findFile((await read(path)).trie, path),

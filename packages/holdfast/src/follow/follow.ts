@@ -94,7 +94,7 @@ export async function follow<T>(
       return await abortable(running, attempt && subjectSignal);
     });
   } catch (error) {
-    throw hasStarted ? error : withOutcome(error, 'rejected');
+    throw withOutcome(error, hasStarted ? 'unknown' : 'rejected');
   } finally {
     unlink();
   }

@@ -18,7 +18,7 @@ export interface Guard<Handle> extends AsyncDisposable {
    * option.
    *
    * The lock is kept until the callback finishes, unless you set `holdTimeout`. Once the callback
-   * has started, `stale-token` and `lock-lost` errors have an unknown outcome, because some writes
+   * has started, every `HoldfastError` from this call has an unknown outcome, because some writes
    * may already have been applied.
    *
    * @example await guard.withLock('data', (files) => files.write('balance', '100'));
@@ -33,7 +33,8 @@ export interface Guard<Handle> extends AsyncDisposable {
    * earlier holders. The handle stops working when the callback finishes.
    *
    * Throws `stale-token` if a newer holder has already used the resource. Can also throw
-   * `token-too-old`, `wrong-lock`, `backend-mismatch`, or `invalid-token`.
+   * `token-too-old`, `wrong-lock`, `backend-mismatch`, or `invalid-token`. Once the callback has
+   * started, every `HoldfastError` from this call has an unknown outcome.
    *
    * @example await guard.withFence(leadership, (files) => files.write('state', state));
    */

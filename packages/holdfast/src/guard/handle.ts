@@ -47,7 +47,15 @@ export function createGuard<Handle>(
       );
     }
     const scope = new CallbackScope([closing.signal, options.signal]);
-    return await scope.run(async () => callback(await resource.open(presented, scope, options)));
+    const handle = await scope.run(() => resource.open(presented, scope, options));
+    try {
+      return await callback(handle);
+    } catch (error) {
+      // Nothing rolls back what the callback did before it failed.
+      throw withOutcome(error, 'unknown');
+    } finally {
+      scope.end();
+    }
   };
   const close = async (): Promise<void> => {
     closing.abort(new HoldfastError('closed', 'The guard has been closed.'));
@@ -65,27 +73,13 @@ export function createGuard<Handle>(
 export class CallbackScope {
   readonly #signals: readonly (AbortSignal | undefined)[];
   #hasEnded = false;
-  /** How many writes have been applied, or might be. */
-  #writes = 0;
 
   constructor(signals: readonly (AbortSignal | undefined)[]) {
     this.#signals = signals;
   }
 
-  /**
-   * Runs the callback. Nothing is rolled back, so a failure after a write has an unknown outcome.
-   */
-  async run<T>(callback: () => Promise<T>): Promise<T> {
-    try {
-      return await this.read(callback);
-    } catch (error) {
-      throw this.#writes > 0 ? withOutcome(error, 'unknown') : error;
-    } finally {
-      this.#hasEnded = true;
-    }
-  }
-
-  async read<T>(call: () => Promise<T>): Promise<T> {
+  /** Makes one of the handle's calls, unless the callback has finished or was aborted. */
+  async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#hasEnded) {
       throw new HoldfastError(
         'closed',
@@ -96,13 +90,7 @@ export class CallbackScope {
     return await call();
   }
 
-  async write<T>(call: () => Promise<T>): Promise<T> {
-    this.#writes++;
-    try {
-      return await this.read(call);
-    } catch (error) {
-      if (HoldfastError.is(error) && error.outcome === 'rejected') this.#writes--;
-      throw error;
-    }
+  end(): void {
+    this.#hasEnded = true;
   }
 }

@@ -33,6 +33,19 @@ test.each(KINDS)(
   },
 );
 
+test.each(KINDS)(
+  'a call has an unknown outcome if an inner call is rejected under the %s',
+  async (_, tryRun) => {
+    await using locks = await connect('memory:');
+    const inner = new HoldfastError('unavailable', 'The connection was reset.');
+    await expect(tryRun(locks, () => Promise.reject(inner))).rejects.toMatchObject({
+      code: 'unavailable',
+      message: inner.message,
+      outcome: 'unknown',
+    });
+  },
+);
+
 test('a semaphore uses its own ttl unless the call overrides it', async () => {
   await using locks = await connect('memory:');
   const lock = locks.semaphore('a', 1, { ttl: '30s' });

@@ -18,6 +18,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { markOf } from '#support/marks.ts';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -114,7 +115,7 @@ describe('a fenced directory', () => {
         [{ waitTimeout: '2s' }, 2, () => clock.advance(2_000), 'unavailable'],
         [{ signal: caller.signal }, 1, () => caller.abort(), 'cancelled'],
       ] as const) {
-        const write = guard.withFence(held(1, name), (dir) => dir.write(name, 'x'), options);
+        const write = useHandle(guard, held(1, name), (dir) => dir.write(name, 'x'), options);
         await expect.poll(() => clock.pending, { interval: 5 }).toBe(timers);
         end();
         await expect(write).rejects.toMatchObject({ code, outcome: 'rejected' });
@@ -216,10 +217,10 @@ describe('a fenced directory', () => {
     const invalid = { code: 'invalid-argument', outcome: 'rejected' };
     const rule = 'single_use' as never;
     await expect(
-      directory.withFence(held(1), (dir) => dir.commit([change], { rule })),
+      useHandle(directory, held(1), (dir) => dir.commit([change], { rule })),
     ).rejects.toMatchObject(invalid);
     await expect(
-      directory.withFence(held(1), (dir) => dir.commit(change as never)),
+      useHandle(directory, held(1), (dir) => dir.commit(change as never)),
     ).rejects.toMatchObject(invalid);
     await directory.withFence(held(1), (dir) => dir.commit([change], { rule: 'single-use' }));
   });
@@ -398,14 +399,14 @@ describe('a fenced directory', () => {
       'a\ud800',
     ]) {
       await expect(
-        directory.withFence(held(2), (dir) => dir.append(path, 'x')),
+        useHandle(directory, held(2), (dir) => dir.append(path, 'x')),
       ).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
       });
     }
     expect(await directory.withFence(held(2), (dir) => dir.read('absent'))).toBeUndefined();
-    const tooLong = directory.withFence(held(2), (dir) => dir.write('x'.repeat(256), 'x'));
+    const tooLong = useHandle(directory, held(2), (dir) => dir.write('x'.repeat(256), 'x'));
     await expect(tooLong).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     // Changes with wrong types, which callers without TypeScript can pass.
     for (const change of [
@@ -415,7 +416,7 @@ describe('a fenced directory', () => {
       { type: 'wipe', path: 'a' },
     ] as unknown as FileChange[]) {
       await expect(
-        directory.withFence(held(2), (dir) => dir.commit([change])),
+        useHandle(directory, held(2), (dir) => dir.commit([change])),
       ).rejects.toMatchObject({
         code: 'invalid-argument',
         outcome: 'rejected',
@@ -446,7 +447,7 @@ describe('a fenced directory', () => {
       };
       const directory = await guardFiles(path, { lock: 'r', onStep });
       const failing: FileChange = { type: 'write', path: 'folder', data: 'x' };
-      const failed = directory.withFence(held(2), (dir) => dir.commit([...changes, failing]));
+      const failed = useHandle(directory, held(2), (dir) => dir.commit([...changes, failing]));
       const outcome = crashAt === undefined ? 'rejected' : 'unknown';
       await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome });
       await directory.close();
@@ -476,7 +477,7 @@ describe('a fenced directory', () => {
     await using directory = await guardFiles(root, { lock: 'r', onStep });
     await directory.withFence(held(1), (dir) => dir.write('a', 'one'));
     isBlocked = true;
-    const failed = directory.withFence(held(3), (dir) => dir.write('folder', 'x', once));
+    const failed = useHandle(directory, held(3), (dir) => dir.write('folder', 'x', once));
     await expect(failed).rejects.toMatchObject({ code: 'storage-failed', outcome: 'rejected' });
     await expect(
       directory.withFence(held(2), (dir) => dir.write('a', 'two')),
@@ -524,11 +525,13 @@ describe('a fenced directory', () => {
     await expect(directory.withFence(held(1), (dir) => dir.commit(changes))).rejects.toMatchObject({
       outcome: 'unknown',
     });
-    await expect(directory.withFence(held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject({
-      code: 'storage-failed',
-      outcome: 'rejected',
-      message: expect.stringMatching(/try again.*delete .*\.holdfast\. .*Couldn't change b:/),
-    });
+    await expect(useHandle(directory, held(2), (dir) => dir.write('c', 'y'))).rejects.toMatchObject(
+      {
+        code: 'storage-failed',
+        outcome: 'rejected',
+        message: expect.stringMatching(/try again.*delete .*\.holdfast\. .*Couldn't change b:/),
+      },
+    );
     rmdirSync(join(root, 'b'));
     await directory.withFence(held(2), (dir) => dir.write('c', 'y'));
     expect(await files()).toEqual(['a', 'b', 'c']);
@@ -698,7 +701,7 @@ describe('a fenced directory', () => {
         for (const name of readdirSync(stage)) rmSync(join(stage, name));
       },
     });
-    const write = directory.withFence(held(1), (dir) => dir.write('f', 'x'));
+    const write = useHandle(directory, held(1), (dir) => dir.write('f', 'x'));
     await expect(write).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     expect(await files()).toEqual([]);
   });

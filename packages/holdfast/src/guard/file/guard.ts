@@ -100,7 +100,7 @@ function createHandle(
 ): Files {
   const grantFor = (path: string): LockGrant => pickGrant(grants, directory.lockOf(path));
   const commit: Files['commit'] = (wanted, options) =>
-    scope.write(() => {
+    scope.run(() => {
       const rule = ruleOf(options);
       if (!Array.isArray(wanted))
         throw invalidArgument("`commit` expects an array such as [{ type: 'write', path, data }].");
@@ -115,7 +115,7 @@ function createHandle(
     });
   return {
     read: (path) =>
-      scope.read(() =>
+      scope.run(() =>
         withinLimits(directory, entry, (signal) =>
           abortable(directory.read(grantFor(path), path), signal),
         ),

@@ -4,10 +4,12 @@ import { createServer, type IncomingMessage, type RequestListener } from 'node:h
 import { text } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
+import { untilCollected } from '#support/garbage.ts';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { listening } from '#support/listening.ts';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { connect } from '../../index.ts';
+import { connect, HoldfastError } from '../../index.ts';
 import {
   type GuardProxyOptions,
   guardedService,
@@ -214,7 +216,7 @@ describe("a holder's fetch", () => {
       await write('A')(send);
     };
     for (const [code, call] of Object.entries({
-      'invalid-argument': () => service.withFence(held(1), (send) => send('//127.0.0.1:2/list')),
+      'invalid-argument': () => useHandle(service, held(1), (send) => send('//127.0.0.1:2/list')),
       'wrong-lock': () => service.withFence(held(1), read, { lock: 'other' }),
       closed: () => service.withFence(held(1), (send) => send).then(write('A')),
       'lock-lost': () => service.withLock('list', released),
@@ -225,21 +227,15 @@ describe("a holder's fetch", () => {
     expect(refused).toEqual(['wrong-lock', 'lock-lost']);
   });
 
-  it.each([
-    ['rejected', read],
-    ['unknown', write('A')],
-  ])(
-    'reports the outcome %s for a stale token, depending on whether an earlier request wrote anything',
-    async (outcome, first) => {
-      const service = await guardedService(await inHandler(storage()));
-      const work = service.withFence(held(1), async (send) => {
-        await first(send);
-        await service.withFence(held(2), read);
-        await write('B')(send);
-      });
-      await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome });
-    },
-  );
+  it('reports a request with a stale token as rejected, even after an earlier write', async () => {
+    const service = await guardedService(await inHandler(storage()));
+    const work = useHandle(service, held(1), async (send) => {
+      await write('A')(send);
+      await service.withFence(held(2), read);
+      await write('B')(send);
+    });
+    await expect(work).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
+  });
 
   it('has an unknown outcome if the callback notices that it lost the lock after a write', async () => {
     await using locks = await connect('memory:');
@@ -250,6 +246,29 @@ describe("a holder's fetch", () => {
       grant.ensureHeld();
     });
     await expect(work).rejects.toMatchObject({ code: 'lock-lost', outcome: 'unknown' });
+  });
+
+  it('has an unknown outcome if another call in the callback is rejected', async () => {
+    const service = await guardedService('http://127.0.0.1:1');
+    const inner = new HoldfastError('unavailable', 'The connection was reset.');
+    const call = service.withFence(held(1), () => Promise.reject(inner));
+    await expect(call).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+  });
+
+  it("doesn't keep a finished request's signal while the callback is still running", async () => {
+    const signals: WeakRef<AbortSignal>[] = [];
+    const service = await guardedService(await inHandler(storage()), {
+      fetch(request, init) {
+        signals.push(new WeakRef(init.signal!));
+        return fetch(request, init);
+      },
+    });
+    const { signal } = new AbortController();
+    await service.withFence(held(1), async (send) => {
+      for (let count = 0; count < 20; count++) await (await send('/list', { signal })).text();
+      // The HTTP client may still refer to the last request on each of its connections.
+      await untilCollected(signals.slice(0, 10), 'the signals');
+    });
   });
 
   it('compares only the name of the lock, not its kind', async () => {

@@ -2,7 +2,7 @@
  * The client side of an HTTP guard: a `fetch` that sends the grant, and only accepts responses that
  * a guard has acknowledged.
  */
-import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
+import { abortable, linkAbort } from '../../base/abort.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import {
   abortError,
@@ -75,12 +75,17 @@ export async function guardedService(
         { lock: more.lock },
       );
     }
-    const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));
+    const { signal, unlink } = linkAbort(closing.signal, more.signal);
+    const requests = new Requests(service, grant, signal);
+    requests.ensureOpen();
     try {
-      requests.ensureOpen();
       return await callback((input, init) => requests.fetch(input, init));
+    } catch (error) {
+      // Nothing rolls back what the callback did before it failed.
+      throw withOutcome(error, 'unknown');
     } finally {
       requests.end();
+      unlink();
     }
   };
   const close = async (): Promise<void> =>
@@ -105,36 +110,24 @@ class Requests {
   readonly #service: Service;
   readonly #grant: ParsedGrant;
   readonly #signal: AbortSignal;
-  /**
-   * Signals stay linked until the callback finishes, because it reads response bodies after `fetch`
-   * returns.
-   */
-  readonly #links: LinkedAbort[];
-  /** The number of requests that may have changed something. */
-  #writes = 0;
   #hasEnded = false;
 
-  constructor(service: Service, grant: ParsedGrant, link: LinkedAbort) {
+  constructor(service: Service, grant: ParsedGrant, signal: AbortSignal) {
     this.#service = service;
     this.#grant = grant;
-    this.#signal = link.signal;
-    this.#links = [link];
+    this.#signal = signal;
   }
 
   async fetch(input: string | URL | Request, init: RequestInit = {}): Promise<Response> {
     const isRequest = input instanceof Request;
     const request = new Request(isRequest ? input : new URL(input, this.#service.url), init);
     const own = init.signal ?? (isRequest ? input.signal : undefined);
-    const link = own && linkAbort(this.#signal, own);
-    if (link) this.#links.push(link);
-    const writes = SAFE_METHODS.includes(request.method) ? 0 : 1;
-    this.#writes += writes;
+    // We can't use `linkAbort`, because we don't know when the caller is done reading the response.
+    const signal = own ? AbortSignal.any([this.#signal, own]) : this.#signal;
     try {
-      return await this.#send(request, link?.signal ?? this.#signal);
-    } catch (thrown) {
-      const error = HoldfastError.from(thrown);
-      if (error.outcome === 'rejected') this.#writes -= writes;
-      throw this.#writes > 0 ? withOutcome(error, 'unknown') : error;
+      return await this.#send(request, signal);
+    } catch (error) {
+      throw HoldfastError.from(error);
     }
   }
 
@@ -149,7 +142,6 @@ class Requests {
 
   end(): void {
     this.#hasEnded = true;
-    for (const { unlink } of this.#links) unlink();
   }
 
   async #send(request: Request, signal: AbortSignal): Promise<Response> {

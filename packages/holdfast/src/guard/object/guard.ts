@@ -106,10 +106,10 @@ export async function guardObjects(
         };
       };
       return {
-        read: (name) => scope.read(() => bucket.read(grantFor(name))),
+        read: (name) => scope.run(() => bucket.read(grantFor(name))),
         write: (name, data, how) =>
-          scope.write(() => bucket.write(grantFor(name), data, ruleOf(how))),
-        delete: (name, how) => scope.write(() => bucket.delete(grantFor(name), ruleOf(how))),
+          scope.run(() => bucket.write(grantFor(name), data, ruleOf(how))),
+        delete: (name, how) => scope.run(() => bucket.delete(grantFor(name), ruleOf(how))),
       };
     },
   });

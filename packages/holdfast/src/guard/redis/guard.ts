@@ -53,7 +53,7 @@ export interface RedisHandle {
   /**
    * Runs Redis commands atomically if the fencing token is still current, and returns their
    * replies. Throws `stale-token` if it isn't, and `invalid-argument` if Redis rejects a command.
-   * Can also throw `lock-lost` or `unavailable`.
+   * Can also throw `lock-lost`, or `unavailable` if the request fails or Redis doesn't respond within ten seconds.
    *
    * @example await redis.run([['SET', '{orders/42}:state', 'paid']]);
    */
@@ -131,9 +131,10 @@ export async function guardRedis(
             commands: copyCommands(commands),
             keys: copyWords(how.keys ?? [], 'keys'),
           };
-          return rule === 'reusable' && effect.commands.every(isReadOnly)
-            ? await scope.read(() => marks.read(grants, effect))
-            : await scope.write(() => marks.write(grants, rule, effect));
+          const isRead = rule === 'reusable' && effect.commands.every(isReadOnly);
+          return await scope.run(() =>
+            isRead ? marks.read(grants, effect) : marks.write(grants, rule, effect),
+          );
         },
       };
     },

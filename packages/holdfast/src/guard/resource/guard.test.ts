@@ -2,6 +2,7 @@
 
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '#support/directory.ts';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { openMemoryBackend } from '../../backend/memory.ts';
 import { connect } from '../../client/client.ts';
 import { guardResource, type MarkCheck } from './guard.ts';
@@ -72,7 +73,7 @@ test.each([
     await guard.fence({ ...grant, token: 6 });
     await fence(marks);
   };
-  await expect(guard.withFence(grant, (scope) => scope.write(step))).rejects.toMatchObject({
+  await expect(useHandle(guard, grant, (scope) => scope.write(step))).rejects.toMatchObject({
     code: 'stale-token',
     outcome,
   });

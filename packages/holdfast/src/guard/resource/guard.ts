@@ -185,8 +185,8 @@ export function guardResource<Handle>(
       const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
       await fence(grants, entry);
       return resource.createHandle({
-        read: (step) => scope.read(() => step(toChecks(grants))),
-        write: (step, rule) => scope.write(() => write(grants, step, rule)),
+        read: (step) => scope.run(() => step(toChecks(grants))),
+        write: (step, rule) => scope.run(() => write(grants, step, rule)),
       });
     },
     async close() {
