@@ -15,6 +15,7 @@ import { checkPayloadLimit } from '../jobs/values.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
+import type { HoldTimeoutOption } from '../model/timeout.ts';
 import type { TransactionContext } from './context/contract.ts';
 
 export interface RetryTransactionOption {
@@ -91,7 +92,10 @@ export interface DatabaseLockOptions<Tx> extends WithLockOptions, RetryTransacti
 
 export type DatabaseTryLockOptions<Tx> = Omit<DatabaseLockOptions<Tx>, 'waitTimeout' | 'onWait'>;
 
-export interface DatabaseWithFenceOptions extends FenceOptions, RetryTransactionOption {
+export interface DatabaseWithFenceOptions
+  extends FenceOptions,
+    HoldTimeoutOption,
+    RetryTransactionOption {
   /**
    * Set this to `single-use` to let each fencing token commit only one transaction.
    * @beta

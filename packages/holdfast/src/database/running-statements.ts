@@ -5,6 +5,12 @@
 
 export class RunningStatements {
   readonly #rejects = new Set<(error: unknown) => void>();
+  #responses = 0;
+
+  /** How many statements have succeeded. An error doesn't count, because it may not have come from the server. */
+  get responses(): number {
+    return this.#responses;
+  }
 
   get isEmpty(): boolean {
     return this.#rejects.size === 0;
@@ -14,7 +20,10 @@ export class RunningStatements {
   add<T>(statement: PromiseLike<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     this.#rejects.add(reject);
-    statement.then(resolve, reject);
+    statement.then((result) => {
+      this.#responses++;
+      resolve(result);
+    }, reject);
     return promise.finally(() => this.#rejects.delete(reject));
   }
 

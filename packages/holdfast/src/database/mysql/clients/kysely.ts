@@ -29,9 +29,9 @@ export function kyselyDriver({
     borrow: (use) => provide((connection) => use(adapt(connection))),
     // Kysely hides its pool, but MikroORM exposes the one that it gave to Kysely.
     ...(reveal && {
-      async connect(signal) {
+      async connect(signal, onLogin) {
         const { config }: Foreign = await reveal();
-        return await connect(config.connectionConfig, signal);
+        return await connect(config.connectionConfig, signal, onLogin);
       },
     }),
   };

@@ -3,10 +3,12 @@ import { EventEmitter } from 'node:events';
 import { Readable } from 'node:stream';
 import { abortable, onAbort } from '../../../base/abort.ts';
 import { checkPeer, importPeer } from '../../../peer.ts';
+import type { OnLogin } from '../../connection-check.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { RunningStatements } from '../../running-statements.ts';
 import type { Driver, MysqlConnection, Query, StatementGate } from '../driver.ts';
+import { findErrorNumber } from '../errors.ts';
 import { controlError, streamError } from '../statements.ts';
 
 /**
@@ -85,11 +87,15 @@ export function mysql2Driver({
       release(isBroken);
     }
   }
-  return { pool, poolSize, tracksChanges, borrow, connect: (signal) => connect(config, signal) };
+  return { pool, poolSize, tracksChanges, borrow, connect: (...args) => connect(config, ...args) };
 }
 
 /** Opens a connection outside the pool, using the `config` of a pooled one. */
-export async function connect(config: object, signal: AbortSignal): Promise<Query> {
+export async function connect(
+  config: object,
+  signal: AbortSignal,
+  onLogin?: OnLogin,
+): Promise<Query> {
   const mysql = await importPeer<Foreign>('mysql2', 'connecting outside the pool');
   signal.throwIfAborted();
   // It's safe to ignore `error` events, because the query rejects with the same error.
@@ -101,7 +107,13 @@ export async function connect(config: object, signal: AbortSignal): Promise<Quer
     connection.stream.destroy();
   });
   const promised = connection.promise();
-  await abortable(promised.connect(), signal);
+  onLogin?.('sent');
+  await abortable(promised.connect(), signal).catch((error) => {
+    // Network errors have negative numbers.
+    if (findErrorNumber(error) > 0) onLogin?.('answered');
+    throw error;
+  });
+  onLogin?.('answered');
   return async (text) => {
     const [result] = await abortable<Foreign>(promised.query(text), signal);
     return { rows: result, changed: result.affectedRows };
