@@ -25,7 +25,7 @@ export async function transact<T>(
     mayRerunCallback: request.retryTransaction ?? options.retryTransaction ?? false,
     leaseCount: request.leases?.length ?? 0,
     hasGivenGrant: request.verifyGrants !== undefined,
-    hasTimeout: !call.isDefaultWait,
+    hasTimeout: !call.wait.isDefault,
     recovery: row,
   };
   let state = initialRetryState(policy, clock.now());
@@ -39,7 +39,7 @@ export async function transact<T>(
     for (let retries = 0; ; retries++) {
       // A call that's fenced by a row may have no time limit, but each round lasts at most a minute
       // before the call starts over.
-      if (row && !round) call.waitMs = Math.min(state.untilMs - clock.now(), WAIT_MS);
+      if (row && !round) call.wait.restart(Math.min(state.untilMs - clock.now(), WAIT_MS));
       round ??= new Round(call, request);
       const result = await round.attempt(guardedBody, state.stalls);
       if (result.kind === 'committed' || result.kind === 'lock-busy') return result;

@@ -81,7 +81,7 @@ export async function follow<T>(
   try {
     return await call.run(async () => {
       const grants = await fence(host, call, names ? { leases: names } : { verifyGrants });
-      const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
+      const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.wait.leftMs ?? Infinity);
       await predecessors.waitFor(grants, patienceMs / 2, call.signal);
       // Check that this attempt still owns its job, because a newer attempt may have held and
       // released the lock before we got it. Any attempt that starts after this check has to take
