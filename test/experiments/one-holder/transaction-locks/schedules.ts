@@ -52,7 +52,7 @@ export const SCHEDULES: Readonly<Record<string, Schedule>> = {
         'true',
       ],
       [
-        'holdfast_guard.begin_with_same_grant',
+        'holdfast_guard.begin_uncontended',
         'holdfast_guard.require_lock_request(lock, name, token, backend_id)',
         'true',
       ],
