@@ -1,7 +1,7 @@
 /** Tests the sockets that processes use to show that they're alive. */
 
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { linkSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
@@ -38,6 +38,23 @@ describe('a local socket', () => {
     await socket.close();
     expect(await probeSocket(deep, 'c.sock')).toBe('missing');
   });
+
+  test.runIf(process.platform === 'linux')(
+    'is removed once its process is dead, even if its hard links change during the probe',
+    async () => {
+      const [path, link] = [join(directory, 'e.sock'), join(directory, 'link')];
+      (await listenIn(directory, 'e.sock')).stop();
+      const { ctimeMs } = lstatSync(path);
+      const removing = removeDeadSocket(path);
+      // File times are coarse, so it can take a few milliseconds for a change to show.
+      while (lstatSync(path).ctimeMs === ctimeMs) {
+        linkSync(path, link);
+        rmSync(link);
+      }
+      await removing;
+      expect(readdirSync(directory)).toEqual([]);
+    },
+  );
 
   test.runIf(process.platform === 'linux')(
     'is only removed once its process is dead, however long its path is',

@@ -169,8 +169,9 @@ export async function removeDeadSocket(path: string): Promise<void> {
   const found = lstatSync(path, { throwIfNoEntry: false });
   if (!found?.isSocket()) return;
   if ((await probeSocket(dirname(path), basename(path))) !== 'refused') return;
-  // Another process may have replaced the socket while we were probing it.
-  const isSame = lstatSync(path, { throwIfNoEntry: false })?.ctimeMs === found.ctimeMs;
+  // Another process may have replaced the socket while we were probing it. We can't compare
+  // `ctime`, because that also changes when someone removes a hard link to the socket.
+  const isSame = lstatSync(path, { throwIfNoEntry: false })?.mtimeMs === found.mtimeMs;
   if (isSame) rmSync(path);
 }
 

@@ -2,7 +2,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { lstatSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -95,6 +95,49 @@ const FULL = `
     process.send('full');
   }
 `;
+
+/** A program that makes its process behave as if the file system didn't support hard links. */
+const NO_LINKS = `
+  (await import('node:fs')).default.linkSync = () => {
+    throw Object.assign(new Error('operation not permitted'), { code: 'EPERM' });
+  };
+  (await import('node:module')).syncBuiltinESMExports();
+`;
+
+describe.runIf(process.platform === 'linux').each([
+  { system: 'with hard links', setUp: '', links: 2 },
+  { system: 'without hard links', setUp: NO_LINKS, links: 1 },
+])("an operation's file on a file system $system", ({ setUp, links }) => {
+  const listFiles = (): string[] =>
+    readdirSync(join(root, 'operations')).filter((name) => name.includes('_'));
+
+  it('makes a newer token wait, and is removed when the operation finishes', async () => {
+    const other = await start(setUp + HOLDER);
+    expect(await nextMessage(other)).toBe('in');
+    expect(listFiles().map((name) => lstatSync(join(root, 'operations', name)).nlink)).toEqual([
+      links,
+    ]);
+    const clock = new ManualClock();
+    const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
+    // A pending timer shows that the newer operation is waiting.
+    await expect.poll(() => clock.pending, SOON).toBe(1);
+    other.send(0);
+    (await newer).leave();
+    expect(listFiles()).toEqual([]);
+  });
+
+  it.each(['r', 'another lock'])(
+    'is removed with its socket if its process was killed, once an operation starts on %j',
+    async (lock) => {
+      const other = await start(setUp + HOLDER);
+      expect(await nextMessage(other)).toBe('in');
+      other.kill('SIGKILL');
+      await once(other, 'exit');
+      (await new Turnstile(marks).enter({ lock, token: 34 }, lock)).leave();
+      await expect.poll(() => [...listFiles(), ...socketsOf(other)], SOON).toEqual([]);
+    },
+  );
+});
 
 describe('operations in several processes', () => {
   it('finish before a newer token is accepted', async () => {

@@ -11,8 +11,8 @@
  * connections.
  */
 
-import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
+import { hash as digest } from 'node:crypto';
+import { existsSync, linkSync, readdirSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -68,12 +68,25 @@ export async function publishOperation(
   operation.begin(grant, sinceMs);
   const name = fileName(grant, socket);
   const file = join(folder, name);
-  writeFileSync(file, '');
+  createFile(file, join(folder, socket));
   operationsByFile.set(name, operation);
   operation.onEnd = () => {
     operationsByFile.delete(name);
     removeFile(file);
   };
+}
+
+/**
+ * Creates an operation's file. Only its name matters, so it's a hard link to the socket's file,
+ * which is much cheaper than a new file.
+ */
+function createFile(file: string, socketFile: string): void {
+  try {
+    linkSync(socketFile, file);
+  } catch {
+    // Some file systems don't support hard links, and the rest limit how many a file can have.
+    writeFileSync(file, '');
+  }
 }
 
 /** If the disk isn't writable, the file stays until another process asks about the operation. */
@@ -152,7 +165,7 @@ function parseName(name: string): Holding & { readonly lock: string; readonly so
 }
 
 function hash(text: string): string {
-  return createHash('sha256').update(text).digest('hex').slice(0, 32);
+  return digest('sha256', text).slice(0, 32);
 }
 
 /**
