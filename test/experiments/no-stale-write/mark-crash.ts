@@ -70,7 +70,7 @@ function logged(context: Context, title: string, aftermath: readonly Aftermath[]
   context.log(`${title}:`);
   for (const { step, data, mark, stalePassed } of aftermath) {
     context.log(
-      `  ${step.padEnd(18)} data ${data}, mark ${mark}, older token ${stalePassed ? 'PASSED' : 'refused'}`,
+      `  ${step.padEnd(25)} data ${data}, mark ${mark}, older token ${stalePassed ? 'PASSED' : 'refused'}`,
     );
   }
   return [...aftermath];

@@ -12,6 +12,7 @@ import { ObjectServer } from '#support/servers/object-server.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { INLINE_BYTES_MAX } from '../../../../packages/holdfast/src/guard/object/bucket.ts';
 import {
   guardObjects,
   type ObjectGuard,
@@ -111,26 +112,37 @@ export const REMOTE: Readonly<Record<string, Crashes>> = {
     return aftermath;
   },
 
-  object: async (guarded) => {
-    await using server = await ObjectServer.start();
-    const aftermath: Aftermath[] = [];
-    let token = 10;
-    for (let at = 1; at <= (guarded ? 6 : 3); at++) {
-      for (const when of ['before', 'after'] as const) {
-        token += 2;
-        await writeObject(server.url, token - 1, guarded);
-        await Promise.race([
-          writeObject(server.url, token, guarded, fetchUntilDeath(at, when)).catch(() => {}),
-          pause(300),
-        ]);
-        const { data, mark } = await objectState(server.url, guarded);
-        const stalePassed = await passes(() => writeObject(server.url, data - 1, guarded));
-        aftermath.push({ step: `${when} request ${at}`, data, mark, stalePassed });
-      }
-    }
-    return aftermath;
-  },
+  object: async (guarded) =>
+    guarded
+      ? [...(await crashObject('small', 2)), ...(await crashObject('large', 5))]
+      : await crashObject('control', 3),
 };
+
+/** The guard writes small and large objects in different ways, and the control doesn't use it. */
+type ObjectWrite = 'small' | 'large' | 'control';
+
+async function crashObject(how: ObjectWrite, requests: number): Promise<Aftermath[]> {
+  await using server = await ObjectServer.start();
+  const aftermath: Aftermath[] = [];
+  let token = 10;
+  for (let at = 1; at <= requests; at++) {
+    for (const when of ['before', 'after'] as const) {
+      token += 2;
+      await writeObject(server.url, token - 1, how);
+      await new Promise<void>((onDeath, reject) => {
+        const survived = new Error(`The ${how} write finished without sending request ${at}.`);
+        writeObject(server.url, token, how, fetchUntilDeath(at, when, onDeath)).then(
+          () => reject(survived),
+          reject,
+        );
+      });
+      const { data, mark } = await objectState(server.url, how !== 'control');
+      const stalePassed = await passes(() => writeObject(server.url, data - 1, how));
+      aftermath.push({ step: `${how}, ${when} request ${at}`, data, mark, stalePassed });
+    }
+  }
+  return aftermath;
+}
 
 async function passes(write: () => Promise<unknown>): Promise<boolean> {
   try {
@@ -206,15 +218,12 @@ type Fetch = (request: Request) => Promise<Response>;
  * Returns a `fetch` for a process that dies just before or after request number `at`. From then on,
  * it sends nothing and never resolves.
  */
-function fetchUntilDeath(at: number, when: 'before' | 'after'): Fetch {
+function fetchUntilDeath(at: number, when: 'before' | 'after', onDeath: () => void): Fetch {
   let count = 0;
   return async (request) => {
-    count++;
-    const dead = count > at || (count === at && when === 'before');
-    if (!dead) {
-      const response = await fetch(request);
-      if (count < at) return response;
-    }
+    if (++count < at) return await fetch(request);
+    if (count === at && when === 'after') await fetch(request);
+    onDeath();
     return await new Promise(() => {});
   };
 }
@@ -222,19 +231,13 @@ function fetchUntilDeath(at: number, when: 'before' | 'after'): Fetch {
 async function writeObject(
   url: string,
   token: number,
-  guarded: boolean,
+  how: ObjectWrite,
   through: Fetch = fetch,
 ): Promise<void> {
-  if (guarded) {
-    const guard = await guardObjects({ url }, { lock: 'r' });
-    if (through === fetch)
-      await guard.withFence(held(token), (objects) => objects.write('r', String(token)));
-    // The simulated death must occur during the write, not while the guard opens.
-    else
-      await (await openBeforeDeath(url, through)).withFence(held(token), (objects) =>
-        objects.write('r', String(token)),
-      );
-    return;
+  if (how !== 'control') {
+    const content = String(token).padEnd(how === 'large' ? INLINE_BYTES_MAX + 1 : 0);
+    const guard = await openBeforeDeath(url, through);
+    return await guard.withFence(held(token), (objects) => objects.write('r', content));
   }
   const marked = await through(new Request(`${url}/mark`));
   const mark = marked.ok ? Number(await marked.text()) : 0;
@@ -247,6 +250,7 @@ async function writeObject(
   await through(new Request(`${url}/mark`, { method: 'PUT', body: String(token) }));
 }
 
+/** The simulated death must occur during the write, not while the guard opens. */
 async function openBeforeDeath(url: string, through: Fetch): Promise<ObjectGuard> {
   let open = false;
   const guard = await guardObjects(

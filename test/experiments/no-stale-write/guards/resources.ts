@@ -115,14 +115,14 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
     return {
       address: { guard: 'object', guarded, at: server.url },
       history: async () => {
-        const contents = new Map(server.writes.map(({ key, body }) => [key, body]));
-        const states = server.writes.filter(({ key, body }) => key === 'state' && body);
-        return states.map(({ body }) => {
-          const entry = JSON.parse(String(body)) as Entry & { readonly content?: string };
-          if (!guarded || !entry.content) return entry;
-          const kept = server.writes.find(({ key, body }) => key === entry.content && body);
-          return JSON.parse(String(kept?.body ?? contents.get(entry.content))) as Entry;
-        });
+        const bodies = server.writes
+          .filter(({ key, body }) => key === 'state' && body)
+          .map(({ body }) => JSON.parse(String(body)));
+        if (!guarded) return bodies;
+        // Entries are small enough to be stored inline. The first read's pointer has no content yet.
+        return bodies
+          .filter(({ content }) => content)
+          .map(({ content }) => JSON.parse(Buffer.from(content.base64, 'base64').toString()));
       },
       stop: () => server.close(),
     };

@@ -14,6 +14,7 @@ import { STORES, type StoreName } from '#support/stores/index.ts';
 import { createHoldfast } from '../../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
 import { withLockOf } from '../../../../packages/holdfast/src/guard/guard.ts';
+import { INLINE_BYTES_MAX } from '../../../../packages/holdfast/src/guard/object/bucket.ts';
 import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
 import type { LockClient } from '../../../../packages/holdfast/src/index.ts';
@@ -129,7 +130,14 @@ export const FORMS: Readonly<Record<string, Form>> = {
   sqlite: databaseForm('sqlite', '1s'),
   mongodb: databaseForm('mongodb', '10s'),
 
-  object: {
+  object: objectForm(0),
+  'large-object': objectForm(INLINE_BYTES_MAX + 1),
+};
+
+/** Pads the string with spaces, because the guard takes different steps to write a large object. */
+function objectForm(sizeBytesMin: number): Form {
+  const unpad = (content: Buffer | undefined): string => String(content).trimEnd();
+  return {
     canBlock: false,
     async start(context) {
       const server = await startSeaweedFS();
@@ -152,13 +160,13 @@ export const FORMS: Readonly<Record<string, Form>> = {
       return {
         update: (change) =>
           guard.withLock(LOCK, async (objects) =>
-            objects.write('text', change(String(await objects.read('text')))),
+            objects.write('text', change(unpad(await objects.read('text'))).padEnd(sizeBytesMin)),
           ),
-        peek: async () => String(await guard.peek('text')),
+        peek: async () => unpad(await guard.peek('text')),
       };
     },
-  },
-};
+  };
+}
 
 function databaseForm(name: StoreName, waitTimeout: string): Form {
   return {

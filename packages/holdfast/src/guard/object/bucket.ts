@@ -1,10 +1,10 @@
 /**
  * Changes an object and its high-water mark in one atomic step.
  *
- * What's stored under an object's name is a small *pointer* that contains the mark and the key of
- * the actual content. Each version of the content is written once, under its own key. A write
- * uploads its content and then replaces the pointer with a compare-and-swap on the ETag, so the
- * mark and the data change together.
+ * What's stored under an object's name is a *pointer* that contains the mark and the content. A
+ * write replaces the pointer with a compare-and-swap on the ETag, so the mark and the data change
+ * together. Small content is stored inline, in the pointer itself. Larger content is uploaded
+ * first, under a key that's never reused, and the pointer only contains that key.
  *
  * An ETag is a hash, so it would recur if an earlier value came back (the ABA problem). Each
  * pointer includes a random nonce to prevent that. A delete leaves the pointer as a tombstone,
@@ -37,9 +37,15 @@ const READS_MAX = 50;
  */
 const RACES = 16;
 /**
- * The probe object is larger than a pointer, because gateways treat short responses differently.
+ * The largest content that's stored inline, where a write takes two requests instead of five. The
+ * limit is low because every write downloads the pointer, and every new holder's read uploads it.
  */
-const PROBE_BYTES = 4_096;
+export const INLINE_BYTES_MAX = 16_384;
+/**
+ * The probe object is larger than any pointer, because some gateways only compress long responses,
+ * which changes their ETags.
+ */
+export const PROBE_BYTES = 2 * INLINE_BYTES_MAX;
 const READ_RETRY_MS = 1_000;
 const ABSENT: PutCondition = { ifNoneMatch: '*' };
 /**
@@ -47,13 +53,16 @@ const ABSENT: PutCondition = { ifNoneMatch: '*' };
  * writes that can happen while one writer waits for a response.
  */
 const EARLIER_MAX = 64;
-/** Pass this instead of a content key to update the mark and keep the content. */
+/** Pass this instead of new content to update the mark and keep the content. */
 const KEEP = Symbol('keep');
+
+/** An object's data, or the key that it's stored under. */
+type Content = { readonly base64: string } | { readonly key: string };
 
 interface Pointer {
   readonly mark: Mark;
-  /** The key of the content. Undefined after a delete. */
-  readonly content: string | undefined;
+  /** Undefined after a delete. */
+  readonly content: Content | undefined;
   readonly nonce: string;
   /** The nonces of the previous pointers, newest first. They tell a writer whether its pointer was stored. */
   readonly earlier: readonly string[];
@@ -95,16 +104,24 @@ export class GuardedBucket {
     if (typeof data !== 'string' && !ArrayBuffer.isView(data)) {
       throw invalidArgument('`data` must be a string or a Uint8Array.');
     }
+    const body =
+      typeof data === 'string'
+        ? Buffer.from(data)
+        : Buffer.from(data.buffer, data.byteOffset, data.byteLength);
+    if (body.length > INLINE_BYTES_MAX) return await this.#writeLarge(grant, body, rule);
+    await this.#swapPointer(grant, rule, { base64: body.toString('base64') }, this.#nonce());
+  }
+
+  async #writeLarge(grant: VerifiedGrant, body: Uint8Array, rule: TokenRule): Promise<void> {
     await this.#ensureAccepted(grant, rule);
     const nonce = this.#nonce();
-    const content = `${this.#prefix}${grant.resource}/${grant.token}-${nonce}`;
-    const body = typeof data === 'string' ? Buffer.from(data) : data;
-    await this.#putContent(content, body);
+    const key = `${this.#prefix}${grant.resource}/${grant.token}-${nonce}`;
+    await this.#putContent(key, body);
     try {
-      await this.#swapPointer(grant, rule, content, nonce);
+      await this.#swapPointer(grant, rule, { key }, nonce);
     } catch (error) {
       // If the outcome is unknown, keep the content, because the pointer may refer to it.
-      if (HoldfastError.is(error) && error.outcome === 'rejected') await this.#discard(content);
+      if (HoldfastError.is(error) && error.outcome === 'rejected') await this.#discard(key);
       throw error;
     }
   }
@@ -132,14 +149,16 @@ export class GuardedBucket {
     for (let attempt = 0; attempt < READS_MAX; attempt++) {
       const pointer = await findPointer();
       if (!pointer?.content) return undefined;
-      if (pointer.content === missing) {
+      if ('base64' in pointer.content) return Buffer.from(pointer.content.base64, 'base64');
+      const { key } = pointer.content;
+      if (key === missing) {
         const text = `The content of ${name} (${missing}) was deleted outside the guard, possibly by a lifecycle rule. Write the object again.`;
         throw new HoldfastError('corrupt', text);
       }
-      const found = await this.#get(pointer.content);
+      const found = await this.#get(key);
       if (found) return found.body;
       // A writer probably replaced the content between our two reads.
-      missing = pointer.content;
+      missing = key;
     }
     throw contended(name);
   }
@@ -152,7 +171,7 @@ export class GuardedBucket {
   async #swapPointer(
     grant: VerifiedGrant,
     access: Access,
-    content: string | typeof KEEP | undefined,
+    content: Content | typeof KEEP | undefined,
     nonce: string,
   ): Promise<Pointer | undefined> {
     /** An attempt that may have succeeded, or still could. */
@@ -190,10 +209,11 @@ export class GuardedBucket {
   async #concludeSwap(
     grant: VerifiedGrant,
     replaced: Pointer | undefined,
-    content: string | typeof KEEP | undefined,
+    content: Content | typeof KEEP | undefined,
   ): Promise<Pointer | undefined> {
     this.#verifier.reportAccepted(grant);
-    if (replaced?.content && content !== KEEP) await this.#discard(replaced.content);
+    const old = replaced?.content;
+    if (content !== KEEP && old && 'key' in old) await this.#discard(old.key);
     return replaced;
   }
 
@@ -284,8 +304,8 @@ export class GuardedBucket {
    * Deletes content that no pointer refers to. Errors are ignored, because leftover content only
    * wastes space.
    */
-  async #discard(content: string): Promise<void> {
-    await this.#store.delete(content).catch(() => {});
+  async #discard(key: string): Promise<void> {
+    await this.#store.delete(key).catch(() => {});
   }
 
   #nonce(): string {

@@ -7,6 +7,7 @@ import { ObjectServer } from '#support/servers/object-server.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { INLINE_BYTES_MAX, PROBE_BYTES } from './bucket.ts';
 import { guardObjects, type ObjectGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
@@ -18,8 +19,11 @@ beforeEach(async () => {
 afterEach(async () => await server.close());
 
 const open = (): Promise<ObjectGuard> => guardObjects({ url: server.url }, { lock: 'r' });
+/** Pads a string with spaces, so that it's too large to be stored inline. */
+const large = (content: string): string => content.padEnd(INLINE_BYTES_MAX + 1);
+/** Returns an object's content, without any padding from `large`. */
 const text = async (guard: ObjectGuard, name: string): Promise<string | undefined> =>
-  (await guard.peek(name))?.toString();
+  (await guard.peek(name))?.toString().trimEnd();
 const mark = (guard: ObjectGuard, name: string): Promise<number> =>
   markOf((grant) => guard.withFence(grant, (objects) => objects.read(name)));
 
@@ -145,37 +149,24 @@ describe('the object store guard', () => {
 
   it('reports content that was deleted without going through the guard', async () => {
     const guard = await open();
-    await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
-    const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
-    await fetch(`${server.url}/${content}`, { method: 'DELETE' });
+    await guard.withFence(held(1), (objects) => objects.write('f', large('one')));
+    const { content } = (await (await fetch(`${server.url}/f`)).json()) as {
+      content: { key: string };
+    };
+    await fetch(`${server.url}/${content.key}`, { method: 'DELETE' });
     await expect(guard.peek('f')).rejects.toMatchObject({ code: 'corrupt' });
   });
 
   it('deletes content that has been replaced', async () => {
     const guard = await open();
     for (let i = 1; i < 5; i++)
-      await guard.withFence(held(i), (objects) => objects.write('f', String(i)));
+      await guard.withFence(held(i), (objects) => objects.write('f', large(String(i))));
     await expect(
-      guard.withFence(held(1), (objects) => objects.write('f', 'x')),
+      guard.withFence(held(1), (objects) => objects.write('f', large('x'))),
     ).rejects.toMatchObject({
       code: 'stale-token',
     });
     expect([...server.objects.keys()]).toHaveLength(3);
-  });
-
-  it("ends up with the highest token's content after a race, and never goes back to older content", async () => {
-    const guard = await open();
-    const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
-    await Promise.allSettled(
-      tokens.map((token) =>
-        guard.withFence(held(token), (objects) => objects.write('f', String(token))),
-      ),
-    );
-    expect(await text(guard, 'f')).toBe('24');
-    const moved = server.writes
-      .filter(({ key, body }) => key === 'f' && body)
-      .map(({ body }) => JSON.parse(String(body)).token);
-    for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
   });
 
   /** Opens a guard behind a gateway that changes the ETag of any response that it compresses. */
@@ -235,6 +226,20 @@ describe('the object store guard', () => {
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
   });
 
+  it('rejects a gateway at startup even if it only compresses responses as long as the largest pointer', async () => {
+    const content = 'x'.repeat(INLINE_BYTES_MAX);
+    const guard = await open();
+    // A pointer grows with each write, until its list of earlier nonces is full.
+    for (let i = 0; i < 70; i++)
+      await guard.withFence(held(1), (objects) => objects.write('f', content));
+    const sizeOf = (name: string): number => server.objects.get(name)?.body.length ?? 0;
+    const opening = behindGateway(
+      'W/"1"',
+      ({ url }) => sizeOf(url.slice(server.url.length + 1)) >= sizeOf('f'),
+    );
+    await expect(opening).rejects.toMatchObject({ code: 'unsupported' });
+  });
+
   it('extends the timeout for a large upload', async () => {
     const slow = async (request: Request): Promise<Response> => {
       const { byteLength } = await request.clone().arrayBuffer();
@@ -244,16 +249,6 @@ describe('the object store guard', () => {
     const store = { url: server.url, fetch: slow, timeout: 5_000 };
     const guard = await guardObjects(store, { lock: 'r' });
     await guard.withFence(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
-  });
-
-  it('writes only once when responses are lost or the store asks for a retry', async () => {
-    const guard = await open();
-    server.faults.loseResponses = 3;
-    server.faults.conflicts = 2;
-    await guard.withFence(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
-    expect(await text(guard, 'f')).toBe('x');
-    const moves = server.writes.filter(({ key }) => key === 'f');
-    expect(moves.length).toBe(1);
   });
 
   describe('behind a gateway that briefly returns 404', () => {
@@ -270,16 +265,16 @@ describe('the object store guard', () => {
 
     it('stores the content and the pointer', async () => {
       const guard = await openBehindGateway('PUT');
-      await guard.withFence(held(5), (objects) => objects.write('f', 'one'));
+      await guard.withFence(held(5), (objects) => objects.write('f', large('one')));
       failures.push(/f\/5-/, /f$/);
-      await guard.withFence(held(5), (objects) => objects.write('f', 'two'));
+      await guard.withFence(held(5), (objects) => objects.write('f', large('two')));
       expect(failures).toEqual([]);
       expect(await text(guard, 'f')).toBe('two');
     });
 
     it('does not report that an object is missing', async () => {
       const guard = await openBehindGateway('GET');
-      await guard.withFence(held(5), (objects) => objects.write('f', 'one'));
+      await guard.withFence(held(5), (objects) => objects.write('f', large('one')));
       failures.push(/f$/, /f\/5-/);
       expect(await text(guard, 'f')).toBe('one');
       expect(failures).toEqual([]);
@@ -322,7 +317,9 @@ describe('the object store guard', () => {
       const random = { ...systemRandom, next: () => 0 };
       const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
       for (const [work, outcome] of [
-        [() => guard.withFence(held(5), (objects) => objects.write('f', 'x')), 'rejected'],
+        // A large write fails before it sends the pointer, but a small write's first PUT is its commit.
+        [() => guard.withFence(held(5), (objects) => objects.write('f', large('x'))), 'rejected'],
+        [() => guard.withFence(held(5), (objects) => objects.write('f', 'x')), 'unknown'],
         [() => guard.withFence(held(5), (objects) => objects.read('f')), 'unknown'],
       ] as const) {
         writes = 0;
@@ -332,94 +329,6 @@ describe('the object store guard', () => {
       }
     },
   );
-
-  it.each(['a failing read', 'a newer holder', 'a late request'])(
-    'keeps content that may have been stored despite a lost response, after %s',
-    async (trouble) => {
-      const newer = await open();
-      let isOn = false;
-      let isOver = false;
-      let late: Promise<unknown> | undefined;
-      const send = async (request: Request): Promise<Response> => {
-        const isPointer = request.url.endsWith('/f');
-        if (isOver && trouble === 'a failing read' && isPointer && request.method === 'GET') {
-          return new Response('', { status: 503 });
-        }
-        if (!isOn || !isPointer || request.method !== 'PUT') return await fetch(request);
-        isOn = false;
-        isOver = true;
-        const again = request.clone();
-        if (trouble === 'a late request') {
-          late = new Promise((resolve) => setTimeout(resolve, 50)).then(() => fetch(again));
-          throw new Error('no response');
-        }
-        await fetch(request);
-        if (trouble !== 'a newer holder') return new Response('', { status: 500 });
-        // The transport retries the request without the guard's knowledge.
-        await newer.withFence(held(9), (objects) => objects.read('f'));
-        return await fetch(again);
-      };
-      const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-      await guard.withFence(held(5), (objects) => objects.write('f', 'old'));
-      isOn = true;
-      const ensureHeld = (): void => {
-        if (isOver && trouble === 'a late request') throw new HoldfastError('lock-lost', 'lost');
-      };
-      const outcome = await guard
-        .withFence({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
-        .then(
-          () => 'done',
-          (error) => error.outcome,
-        );
-      expect(outcome).toBe(trouble === 'a newer holder' ? 'done' : 'unknown');
-      await late;
-      expect(await text(newer, 'f')).toBe('new');
-    },
-  );
-
-  describe('behind a proxy that retries a write that was already applied', () => {
-    /** Runs between the original request and its retry, to simulate other writers. */
-    let meanwhile: (() => Promise<void>) | undefined;
-    const openBehindProxy = async (): Promise<ObjectGuard> => {
-      const send = async (request: Request): Promise<Response> => {
-        const others = meanwhile;
-        if (!others || request.method !== 'PUT' || !request.url.endsWith('/f')) {
-          return await fetch(request);
-        }
-        meanwhile = undefined;
-        const again = request.clone();
-        await fetch(request);
-        await others();
-        return await fetch(again);
-      };
-      return await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-    };
-
-    it('keeps the newer content when another write has replaced it meanwhile', async () => {
-      const [guard, other] = [await openBehindProxy(), await open()];
-      for (const [i, token] of [5, 5, 9].entries()) {
-        meanwhile = () =>
-          other.withFence(held(token), (objects) => objects.write('f', `newer ${i}`));
-        await guard.withFence(held(5), (objects) => objects.write('f', 'older'));
-        expect(await text(guard, 'f')).toBe(`newer ${i}`);
-      }
-      // Only the lock, the pointer, and the newest content are left.
-      expect([...server.objects.keys()]).toHaveLength(3);
-    });
-
-    it('reports an unknown outcome if too many other writes came in between to tell whether it was applied', async () => {
-      const [guard, other] = [await openBehindProxy(), await open()];
-      meanwhile = async () => {
-        for (let i = 0; i < 65; i++)
-          await other.withFence(held(6 + i), (objects) => objects.read('f'));
-      };
-      const unknown = { code: 'conflict', outcome: 'unknown' };
-      await expect(
-        guard.withFence(held(5), (objects) => objects.write('f', 'mine')),
-      ).rejects.toMatchObject(unknown);
-      expect(await text(guard, 'f')).toBe('mine');
-    });
-  });
 
   it('rejects stores that ignore some or all write conditions', async () => {
     server.faults.ignoreConditions = true;
@@ -447,8 +356,10 @@ describe('the object store guard', () => {
   ])('rejects a store with just one flaw: %s', async (why, digit, status) => {
     const send = async (request: Request): Promise<Response> => {
       const body = await request.clone().text();
-      if (body === digit.repeat(4_096)) return new Response('', { status });
-      return body === '5'.repeat(4_096) ? new Response('', { status: 412 }) : await fetch(request);
+      if (body === digit.repeat(PROBE_BYTES)) return new Response('', { status });
+      return body === '5'.repeat(PROBE_BYTES)
+        ? new Response('', { status: 412 })
+        : await fetch(request);
     };
     const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
     const unsuitable = { code: 'unsupported', message: expect.stringContaining(why) };
@@ -467,24 +378,6 @@ describe('the object store guard', () => {
       objects.write('f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3)),
     );
     expect(await guard.peek('f')).toEqual(Buffer.of(0xff, 0));
-  });
-
-  it("works without delete permission, and doesn't retry a forbidden write", async () => {
-    let forbidden = 0;
-    const send = async (request: Request): Promise<Response> => {
-      const isForbidden = request.method === 'PUT' && request.url.includes('/secret/');
-      if (isForbidden) forbidden++;
-      const isAllowed = !isForbidden && request.method !== 'DELETE';
-      return isAllowed ? await fetch(request) : new Response('', { status: 403 });
-    };
-    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
-    for (const content of ['one', 'two'])
-      await guard.withFence(held(5), (objects) => objects.write('f', content));
-    expect(await text(guard, 'f')).toBe('two');
-    await expect(
-      guard.withFence(held(5), (objects) => objects.write('secret', 'x')),
-    ).rejects.toThrow('responded to PUT with 403');
-    expect(forbidden).toBe(1);
   });
 
   it('pins one backend ID for all names', async () => {
@@ -527,5 +420,204 @@ describe('the object store guard', () => {
       await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     }
     expect(await text(first, 'eu/f')).toBe('first');
+  });
+});
+
+describe.each([
+  { size: 'small', sized: (content: string) => content, keysPerObject: 1 },
+  { size: 'large', sized: large, keysPerObject: 2 },
+])('the object store guard with $size content', ({ sized, keysPerObject }) => {
+  it("rejects an older holder's write, and leaves nothing of it behind", async () => {
+    const guard = await open();
+    await guard.withFence(held(34), (objects) => objects.write('f', sized('new')));
+    const stale = guard.withFence(held(33), (objects) => objects.write('f', sized('old')));
+    await expect(stale).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
+    expect(await text(guard, 'f')).toBe('new');
+    expect([...server.objects.keys()]).toHaveLength(1 + keysPerObject);
+  });
+
+  it("ends up with the highest token's content after a race, and never goes back to older content", async () => {
+    const guard = await open();
+    const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
+    await Promise.allSettled(
+      tokens.map((token) =>
+        guard.withFence(held(token), (objects) => objects.write('f', sized(String(token)))),
+      ),
+    );
+    expect(await text(guard, 'f')).toBe('24');
+    const moved = server.writes
+      .filter(({ key, body }) => key === 'f' && body)
+      .map(({ body }) => JSON.parse(String(body)).token);
+    for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
+  });
+
+  it('writes only once when responses are lost or the store asks for a retry', async () => {
+    const guard = await open();
+    server.faults.loseResponses = 3;
+    server.faults.conflicts = 2;
+    await guard.withFence(held(7), (objects) =>
+      objects.write('f', sized('x'), { rule: 'single-use' }),
+    );
+    expect(await text(guard, 'f')).toBe('x');
+    const moves = server.writes.filter(({ key }) => key === 'f');
+    expect(moves.length).toBe(1);
+  });
+
+  it.each(['a failing read', 'a newer holder', 'a late request'])(
+    'keeps content that may have been stored despite a lost response, after %s',
+    async (trouble) => {
+      const newer = await open();
+      let isOn = false;
+      let isOver = false;
+      let late: Promise<unknown> | undefined;
+      const send = async (request: Request): Promise<Response> => {
+        const isPointer = request.url.endsWith('/f');
+        if (isOver && trouble === 'a failing read' && isPointer && request.method === 'GET') {
+          return new Response('', { status: 503 });
+        }
+        if (!isOn || !isPointer || request.method !== 'PUT') return await fetch(request);
+        isOn = false;
+        isOver = true;
+        const again = request.clone();
+        if (trouble === 'a late request') {
+          late = new Promise((resolve) => setTimeout(resolve, 50)).then(() => fetch(again));
+          throw new Error('no response');
+        }
+        await fetch(request);
+        if (trouble !== 'a newer holder') return new Response('', { status: 500 });
+        // The transport retries the request without the guard's knowledge.
+        await newer.withFence(held(9), (objects) => objects.read('f'));
+        return await fetch(again);
+      };
+      const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+      await guard.withFence(held(5), (objects) => objects.write('f', sized('old')));
+      isOn = true;
+      const ensureHeld = (): void => {
+        if (isOver && trouble === 'a late request') throw new HoldfastError('lock-lost', 'lost');
+      };
+      const outcome = await guard
+        .withFence({ ...held(5), ensureHeld }, (objects) => objects.write('f', sized('new')))
+        .then(
+          () => 'done',
+          (error) => error.outcome,
+        );
+      expect(outcome).toBe(trouble === 'a newer holder' ? 'done' : 'unknown');
+      await late;
+      expect(await text(newer, 'f')).toBe('new');
+    },
+  );
+
+  describe('behind a proxy that retries a write that was already applied', () => {
+    /** Runs between the original request and its retry, to simulate other writers. */
+    let meanwhile: (() => Promise<void>) | undefined;
+    const openBehindProxy = async (): Promise<ObjectGuard> => {
+      const send = async (request: Request): Promise<Response> => {
+        const others = meanwhile;
+        if (!others || request.method !== 'PUT' || !request.url.endsWith('/f')) {
+          return await fetch(request);
+        }
+        meanwhile = undefined;
+        const again = request.clone();
+        await fetch(request);
+        await others();
+        return await fetch(again);
+      };
+      return await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    };
+
+    it('keeps the newer content when another write has replaced it meanwhile', async () => {
+      const [guard, other] = [await openBehindProxy(), await open()];
+      for (const [i, token] of [5, 5, 9].entries()) {
+        meanwhile = () =>
+          other.withFence(held(token), (objects) => objects.write('f', sized(`newer ${i}`)));
+        await guard.withFence(held(5), (objects) => objects.write('f', sized('older')));
+        expect(await text(guard, 'f')).toBe(`newer ${i}`);
+      }
+      // Only the lock and the newest version of the object are left.
+      expect([...server.objects.keys()]).toHaveLength(1 + keysPerObject);
+    });
+
+    it('reports an unknown outcome if too many other writes came in between to tell whether it was applied', async () => {
+      const [guard, other] = [await openBehindProxy(), await open()];
+      meanwhile = async () => {
+        for (let i = 0; i < 65; i++)
+          await other.withFence(held(6 + i), (objects) => objects.read('f'));
+      };
+      const unknown = { code: 'conflict', outcome: 'unknown' };
+      await expect(
+        guard.withFence(held(5), (objects) => objects.write('f', sized('mine'))),
+      ).rejects.toMatchObject(unknown);
+      expect(await text(guard, 'f')).toBe('mine');
+    });
+  });
+
+  it("works without delete permission, and doesn't retry a forbidden write", async () => {
+    let forbidden = 0;
+    const send = async (request: Request): Promise<Response> => {
+      const isForbidden = request.method === 'PUT' && request.url.includes('/secret');
+      if (isForbidden) forbidden++;
+      const isAllowed = !isForbidden && request.method !== 'DELETE';
+      return isAllowed ? await fetch(request) : new Response('', { status: 403 });
+    };
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    for (const content of ['one', 'two'])
+      await guard.withFence(held(5), (objects) => objects.write('f', sized(content)));
+    expect(await text(guard, 'f')).toBe('two');
+    await expect(
+      guard.withFence(held(5), (objects) => objects.write('secret', sized('x'))),
+    ).rejects.toThrow('responded to PUT with 403');
+    expect(forbidden).toBe(1);
+  });
+});
+
+describe('inline content', () => {
+  /** Returns the methods of the requests that it takes to overwrite an object, and to peek at it. */
+  async function listRequests(data: string): Promise<Record<'write' | 'peek', string[]>> {
+    const methods: string[] = [];
+    const send = (request: Request): Promise<Response> => {
+      methods.push(request.method);
+      return fetch(request);
+    };
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    await guard.withFence(held(1), (objects) => objects.write('f', data));
+    methods.length = 0;
+    await guard.withFence(held(1), (objects) => objects.write('f', data));
+    const write = methods.splice(0);
+    expect(String(await guard.peek('f'))).toBe(data);
+    return { write, peek: methods };
+  }
+
+  it.each([0, 1, INLINE_BYTES_MAX])('takes two requests to write %i bytes', async (size) => {
+    expect(await listRequests('x'.repeat(size))).toEqual({ write: ['GET', 'PUT'], peek: ['GET'] });
+  });
+
+  it.each([
+    ['one byte over the limit', 'x'.repeat(INLINE_BYTES_MAX + 1)],
+    ['over the limit in bytes but not in characters', 'é'.repeat(INLINE_BYTES_MAX / 2 + 1)],
+  ])("isn't used for content that's %s", async (_, data) => {
+    expect(await listRequests(data)).toEqual({
+      write: ['GET', 'PUT', 'GET', 'PUT', 'DELETE'],
+      peek: ['GET', 'GET'],
+    });
+  });
+
+  it.each(['', 'one'])('is still %j after a newer holder has read it', async (content) => {
+    const guard = await open();
+    await guard.withFence(held(1), (objects) => objects.write('f', content));
+    const read = await guard.withFence(held(2), (objects) => objects.read('f'));
+    expect([read, await guard.peek('f')]).toEqual([Buffer.from(content), Buffer.from(content)]);
+  });
+
+  it('can replace large content and be replaced by it, without leaving anything behind', async () => {
+    const guard = await open();
+    for (const [content, keys] of [
+      [large('one'), 3],
+      ['two', 2],
+      [large('three'), 3],
+    ] as const) {
+      await guard.withFence(held(1), (objects) => objects.write('f', content));
+      expect(String(await guard.peek('f'))).toBe(content);
+      expect([...server.objects.keys()]).toHaveLength(keys);
+    }
   });
 });

@@ -35,7 +35,7 @@ export interface ObjectGuardOptions extends GuardOptions {
   readonly markRetention?: undefined;
   /** @internal */
   readonly random?: Random | undefined;
-  /** The key prefix under which the guard stores object contents. @default .holdfast/ */
+  /** The key prefix under which the guard stores its settings and the content of large objects. @default .holdfast/ */
   readonly prefix?: string | undefined;
 }
 
