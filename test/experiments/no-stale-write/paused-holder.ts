@@ -1,7 +1,7 @@
 /**
  * Pauses lock holders until their leases expire. Five processes update a real resource under a lock
  * in etcd, with a 2 s TTL. Every few seconds, the holder gets SIGSTOP between its read and its
- * write. Once its lease has expired and others have written, it resumes and writes.
+ * write. It resumes once its lease has expired, and its successor has written and read again.
  *
  * The guard must reject that write. In the unguarded control, the write succeeds and destroys
  * acknowledged updates.
@@ -17,11 +17,12 @@ import { install } from '../../../scripts/packages.mjs';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { type Entry, GUARDS, type GuardName } from './guards/resource-clients.ts';
 import { RESOURCES, type RunningResource } from './guards/resources.ts';
-import type { Task, WorkerMessage } from './guards/worker.ts';
+import type { Command, Task, WorkerMessage } from './guards/worker.ts';
 
 const PROCESSES = 5;
 const TTL_MS = 2_000;
-const STOPPED_MS = [TTL_MS + 400, TTL_MS + 1_200] as const;
+/** How long to wait for a worker to reach a step before the proof fails. */
+const STEP_MS_MAX = 30_000;
 const BETWEEN_MS = 600;
 
 const PACKAGES: Readonly<Partial<Record<GuardName, Readonly<Record<string, string>>>>> = {
@@ -48,7 +49,9 @@ export const experiment: Experiment = {
     const control = await runPhase(context, guard, false, backendUrl, long ? 30_000 : 7_000);
     log(`${guard}: with the guard`);
     const guarded = await runPhase(context, guard, true, backendUrl, long ? 300_000 : 12_000);
-    const broke = control['stale effects'] > 0 && control['lost acknowledged effects'] > 0;
+    const broke =
+      control['stale effects'] >= control['times stopped'] &&
+      control['lost acknowledged effects'] > 0;
     const held =
       guarded['stale effects'] === 0 &&
       guarded['lost acknowledged effects'] === 0 &&
@@ -73,6 +76,55 @@ interface Worker {
   readonly name: string;
 }
 
+/** Lets each worker write as soon as it has read, unless the proof is waiting for that step. */
+class Steps {
+  #take: ((worker: Worker, message: WorkerMessage) => boolean) | undefined;
+
+  receive(worker: Worker, message: WorkerMessage): void {
+    if (this.#take?.(worker, message)) this.#take = undefined;
+    else if (message.type === 'working') send(worker.child, 'write');
+  }
+
+  /** Waits for a matching message. If it's `working`, the worker waits for the `write` command. */
+  next(
+    step: string,
+    matches: (worker: Worker, message: WorkerMessage) => boolean,
+  ): Promise<Worker> {
+    const { promise, resolve, reject } = Promise.withResolvers<Worker>();
+    const timer = setTimeout(reject, STEP_MS_MAX, new Error(`Timed out waiting for ${step}.`));
+    this.#take = (worker, message) => {
+      const isMatch = matches(worker, message);
+      if (isMatch) resolve(worker);
+      return isMatch;
+    };
+    return promise.finally(() => clearTimeout(timer));
+  }
+}
+
+/**
+ * Pauses the holder between its read and its write, and resumes it while its successor is waiting
+ * at the same step. If the successor kept going, it could overwrite the stale write before a
+ * cache's reader had seen it.
+ */
+async function pauseHolder(
+  steps: Steps,
+  done: readonly Entry[],
+  { sample }: RunningResource,
+): Promise<void> {
+  const victim = await steps.next("a holder's read", (_, { type }) => type === 'working');
+  victim.child.kill('SIGSTOP');
+  const successor = await steps.next(
+    "the successor's second read",
+    (_, message) => message.type === 'working' && done.some(({ token }) => token === message.token),
+  );
+  await sample?.();
+  victim.child.kill('SIGCONT');
+  send(victim.child, 'write');
+  await steps.next('the outcome of the stale write', (worker) => worker === victim);
+  await sample?.();
+  send(successor.child, 'write');
+}
+
 async function runPhase(
   context: Context,
   guard: GuardName,
@@ -86,12 +138,13 @@ async function runPhase(
   const done: Entry[] = [];
   const failures = new Map<string, number>();
   let rejected = 0;
-  let onWorking: ((worker: Worker) => void) | undefined;
+  const steps = new Steps();
   const onMessage = (worker: Worker, message: WorkerMessage): void => {
-    if (message.type === 'working') onWorking?.(worker);
-    else if (message.type === 'done') done.push(message);
+    if (message.type === 'done') done.push(message);
     else if (message.type === 'refused') rejected++;
-    else failures.set(message.message, (failures.get(message.message) ?? 0) + 1);
+    else if (message.type === 'failed')
+      failures.set(message.message, (failures.get(message.message) ?? 0) + 1);
+    steps.receive(worker, message);
   };
   try {
     for (let i = 0; i < PROCESSES; i++) {
@@ -100,22 +153,12 @@ async function runPhase(
         start({ address: resource.address, backendUrl, name, ttlMs: TTL_MS }, name, onMessage),
       );
     }
-    // Wait for the first acknowledged write, which shows that everything is running.
-    for (let waited = 0; done.length === 0 && waited < 20_000; waited += 50) await pause(50);
+    await steps.next('the first write', (_, { type }) => type === 'done');
     const begun = performance.now();
     let stopped = 0;
     while (performance.now() - begun < durationMs) {
-      const victim = await new Promise<Worker | undefined>((resolve) => {
-        onWorking = resolve;
-        setTimeout(resolve, 5_000, undefined);
-      });
-      onWorking = undefined;
-      if (!victim) continue;
-      victim.child.kill('SIGSTOP');
+      await pauseHolder(steps, done, resource);
       stopped++;
-      const [from, to] = STOPPED_MS;
-      await pause(from + Math.random() * (to - from));
-      victim.child.kill('SIGCONT');
       await pause(BETWEEN_MS);
     }
     const seconds = Math.round((performance.now() - begun) / 1_000);
@@ -152,6 +195,10 @@ function start(
   return worker;
 }
 
+function send(child: ChildProcess, command: Command): void {
+  if (child.connected) child.send(command, () => {});
+}
+
 /** Asks the workers to stop, so that no write is interrupted, and kills any that don't. */
 async function stopAll(workers: readonly Worker[]): Promise<void> {
   await Promise.all(
@@ -159,7 +206,7 @@ async function stopAll(workers: readonly Worker[]): Promise<void> {
       if (child.exitCode !== null || child.signalCode !== null) return;
       const ended = once(child, 'exit');
       child.kill('SIGCONT');
-      if (child.connected) child.send('stop', () => {});
+      send(child, 'stop');
       const timer = setTimeout(() => child.kill('SIGKILL'), 6_000);
       await ended;
       clearTimeout(timer);
@@ -174,7 +221,7 @@ async function stopAll(workers: readonly Worker[]): Promise<void> {
 function countFaults(
   history: readonly Entry[],
   done: readonly Entry[],
-  { sampled }: RunningResource,
+  { sample }: RunningResource,
 ): Pick<Outcome, 'stale effects' | 'lost acknowledged effects'> {
   let greatest = 0;
   let stale = 0;
@@ -191,7 +238,7 @@ function countFaults(
   }
   const kept = new Set(effective.map(({ operation }) => operation));
   const lost = done.filter(({ operation }) =>
-    sampled ? overwritten.has(operation) : !kept.has(operation),
+    sample ? overwritten.has(operation) : !kept.has(operation),
   );
   return { 'stale effects': stale, 'lost acknowledged effects': lost.length };
 }

@@ -39,10 +39,10 @@ export interface RunningResource {
   history(): Promise<readonly Entry[]>;
   stop(): Promise<unknown>;
   /**
-   * True if the history may miss some writes. For a cache, we only see what a reader happened to
-   * get.
+   * Only defined if the history may miss some writes. For a cache, we only see what a reader
+   * happened to get, so this waits until a reader has seen the current state.
    */
-  readonly sampled?: boolean;
+  readonly sample?: () => Promise<void>;
 }
 
 type Starter = (guarded: boolean, directory: string) => Promise<RunningResource>;
@@ -166,9 +166,9 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
     const varnish = await startVarnish(varnishVcl({ host: '127.0.0.1', port }));
     caches.push(varnishCache(varnish.url));
     const seen: Entry[] = [];
-    const stop = watchCache(varnish.url, seen);
+    const watcher = watchCache(varnish.url, seen);
     return {
-      sampled: true,
+      sample: watcher.sample,
       address: {
         guard: 'cache',
         guarded,
@@ -177,7 +177,7 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
       },
       history: async () => seen,
       stop: async () => {
-        await stop();
+        await watcher.stop();
         await varnish.stop();
         for (const each of [control, backend, origin, service]) await each.stop();
         await guard.close();
@@ -251,20 +251,27 @@ async function startDevice(): Promise<{
 }
 
 /** Reads through the cache continuously and records each change. */
-function watchCache(url: string, seen: Entry[]): () => Promise<void> {
+function watchCache(url: string, seen: Entry[]): Record<'sample' | 'stop', () => Promise<void>> {
   let running = true;
+  let nextRead = Promise.withResolvers<void>();
   const loop = (async () => {
     while (running) {
+      const read = nextRead;
+      nextRead = Promise.withResolvers();
       const response = await fetch(`${url}/page`).catch(() => undefined);
       if (response?.ok) {
         const entry = (await response.json()) as Entry;
         if (entry.token !== '0' && entry.operation !== seen.at(-1)?.operation) seen.push(entry);
       } else await response?.arrayBuffer();
+      read.resolve();
       await pause(5);
     }
   })();
-  return async () => {
-    running = false;
-    await loop.catch(() => {});
+  return {
+    sample: () => Promise.race([nextRead.promise, loop]),
+    async stop() {
+      running = false;
+      await loop.catch(() => {});
+    },
   };
 }

@@ -2,7 +2,11 @@
  * A worker for `prove paused-holder`. In a loop, it acquires the lock on a real backend, reads,
  * waits, and writes. Like any careful program, it checks that it holds the lock before reading. The
  * guard covers the case where the lock expires between that check and the write.
+ *
+ * After each read, it reports `working` and waits for a command, so that the proof can pause it at
+ * exactly that step.
  */
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
@@ -26,6 +30,8 @@ export type WorkerMessage =
   | { readonly type: 'refused' }
   | { readonly type: 'failed'; readonly message: string };
 
+export type Command = 'write' | 'stop';
+
 const OPERATIONS_PER_GRANT = 3;
 const WORK_MS = 40;
 
@@ -33,7 +39,8 @@ const task = JSON.parse(process.argv[2]!) as Task;
 const report = (message: WorkerMessage): void => void process.send?.(message);
 const stopping = new AbortController();
 let running = true;
-process.on('message', () => {
+process.on('message', (command: Command) => {
+  if (command !== 'stop') return;
   running = false;
   stopping.abort();
 });
@@ -69,7 +76,7 @@ async function holdAndWrite(i: number): Promise<void> {
       grant.ensureHeld();
       const { n } = await resource.read();
       report({ type: 'working', token });
-      await pause(WORK_MS);
+      await Promise.all([once(process, 'message'), pause(WORK_MS)]);
       const entry = { n: n + 1, operation: `${task.name}-${i}-${k}`, token };
       await resource.write(entry);
       report({ type: 'done', ...entry });
