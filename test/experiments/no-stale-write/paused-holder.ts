@@ -55,7 +55,7 @@ export const experiment: Experiment = {
     const held =
       guarded['stale effects'] === 0 &&
       guarded['lost acknowledged effects'] === 0 &&
-      guarded['stale writes rejected'] > 0 &&
+      guarded['stale writes rejected'] >= guarded['times stopped'] &&
       guarded['acknowledged effects'] > 0;
     return { ok: held && broke, results: { guard, ...guarded }, control: { broke, ...control } };
   },

@@ -233,15 +233,19 @@ async function connectDevice(
 ): Promise<DeviceConnection> {
   const socket = createConnection({ port, host: '127.0.0.1' });
   const waiting: ((reply: string) => void)[] = [];
+  /** The guard rejects an older holder as soon as a newer one connects, without waiting for a command. */
+  let rejection: string | undefined;
   socket.on('error', () => {});
   socket.on('close', () => {
     for (const wake of waiting.splice(0)) wake('connection closed');
   });
   createInterface({ input: socket }).on('line', (text) => {
+    if (text.startsWith('stale:')) rejection = text;
     if (text) waiting.shift()?.(text);
   });
   const ask = (words: string): Promise<string> =>
     new Promise((resolve) => {
+      if (rejection) return resolve(rejection);
       waiting.push(resolve);
       if (words) socket.write(`${words}\n`);
       if (socket.destroyed) resolve('connection closed');
