@@ -1,6 +1,7 @@
 /**
  * Compares Holdfast calls with what a user would otherwise write, adding 1 ms of latency to each
  * server. Loopback benchmarks mostly measure CPU time, but on a real network, round trips dominate.
+ * The main calls are also measured with 5 ms and 15 ms, as if the server were in another zone or region.
  * Pass `--only with-lock,mysql` to select entries from network/calls.ts.
  */
 import type { Context, Experiment } from '../scripts/experiment.ts';
@@ -13,26 +14,29 @@ import { noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
 const DELAY_MS = 1;
+const LONGER_DELAYS_MS = [5, 15];
 /**
  * V8 is still optimizing after a few thousand calls, so slow calls get extra warm-up rounds to
  * reach this count.
  */
 const WARM_UP_CALLS = 5_000;
-const FULL = { warmUpMs: 4_000, warmUpsMax: 4, roundMs: 1_500, rounds: 3 };
-const QUICK = { warmUpMs: 500, warmUpsMax: 1, roundMs: 500, rounds: 1 };
+const FULL = { warmUpMs: 4_000, warmUpsMax: 4, roundMs: 1_500, rounds: 3, callers: [...CALLERS] };
+const QUICK = { ...FULL, warmUpMs: 500, warmUpsMax: 1, roundMs: 500, rounds: 1 };
 
 type Plan = typeof FULL;
+type Figures = Record<string, number | string>;
 type Rates = Record<'ours' | 'peer' | 'ratio', number>;
 
 interface Bench {
   readonly plan: Plan;
+  readonly delayMs: number;
   readonly note: ReturnType<typeof noteIn>;
   urlOf(server: ServerName): string;
 }
 
 export const experiment: Experiment = {
   about:
-    'compares `withLock`, jobs, and leases with their baselines, with 1 ms of added network latency',
+    'compares `withLock`, jobs, and leases with their baselines, with 1 to 15 ms of added network latency',
   needs: {
     postgres: 'postgresql',
     mariadbd: 'mariadb-server',
@@ -42,29 +46,49 @@ export const experiment: Experiment = {
   async run(context) {
     const calls = selectCalls(context);
     const plan = context.options.quick ? QUICK : FULL;
-    const results: Record<string, number | string> = {
+    const results: Figures = {
       pg: readVersion('pg'),
       mysql2: readVersion('mysql2'),
       ioredis: readVersion('ioredis'),
       redlock: readVersion('redlock5'),
     };
-    const note = noteIn(results, context);
-    const urls = new Map<ServerName, string>();
-    for (const name of new Set(calls.flatMap(({ servers }) => servers))) {
-      const { url, version, ping } = await startServer(name, {
-        cleanup: context.cleanup,
-        startProxy: (port) => startDelay(context, port, DELAY_MS),
-      });
-      urls.set(name, url);
-      results[name] = version;
-      note(`round trip to ${name}, median ms`, (await measureRate(ping, 1, plan.roundMs)).medianMs);
-    }
-    const bench: Bench = { plan, note, urlOf: (name) => urls.get(name)! };
-    const met: boolean[] = [];
-    for (const call of calls) met.push(await compare(call, bench));
+    const met = [await compareAll(context, calls, { plan, delayMs: DELAY_MS, results })];
+    const distant = calls.filter(({ hasLongerDelays }) => hasLongerDelays);
+    // V8 has already optimized these calls, so the warm-up only has to open their connections.
+    const short: Plan = { ...plan, warmUpsMax: 1, callers: plan.callers.slice(-1) };
+    for (const delayMs of LONGER_DELAYS_MS)
+      met.push(await compareAll(context, distant, { plan: short, delayMs, results }));
     return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };
+
+/** Starts fresh servers behind a delay, and returns whether every call meets its target. */
+async function compareAll(
+  context: Context,
+  calls: readonly Comparison[],
+  { plan, delayMs, results }: Pick<Bench, 'plan' | 'delayMs'> & { readonly results: Figures },
+): Promise<boolean> {
+  const note = noteIn(results, context);
+  const urls = new Map<ServerName, string>();
+  for (const name of new Set(calls.flatMap(({ servers }) => servers))) {
+    const { url, version, ping } = await startServer(name, {
+      cleanup: context.cleanup,
+      startProxy: (port) => startDelay(context, port, delayMs),
+    });
+    urls.set(name, url);
+    results[name] = version;
+    const { medianMs } = await measureRate(ping, 1, plan.roundMs);
+    note(`round trip to ${describeDelay(name, delayMs)}, median ms`, medianMs);
+  }
+  const bench: Bench = { plan, delayMs, note, urlOf: (name) => urls.get(name)! };
+  const met: boolean[] = [];
+  for (const call of calls) met.push(await compare(call, bench));
+  return met.every(Boolean);
+}
+
+function describeDelay(subject: string, delayMs: number): string {
+  return delayMs === DELAY_MS ? subject : `${subject} with a ${delayMs} ms delay`;
+}
 
 function selectCalls({ options: { only, save } }: Context): Comparison[] {
   if (only === undefined) return Object.values(CALLS);
@@ -86,7 +110,7 @@ function selectCalls({ options: { only, save } }: Context): Comparison[] {
  */
 async function compare(
   { title, ours, peer, rateMin }: Comparison,
-  { plan, note, urlOf }: Bench,
+  { plan, delayMs, note, urlOf }: Bench,
 ): Promise<boolean> {
   const closing: (() => unknown)[] = [];
   const warmUp = async ({ open }: Side): Promise<Cycle> => {
@@ -101,10 +125,10 @@ async function compare(
   try {
     const sides = { peer: await warmUp(peer), ours: await warmUp(ours) };
     let isMet = true;
-    for (const callers of CALLERS) {
+    for (const callers of plan.callers) {
       const rates = await alternate(sides, callers, plan);
-      const row = `${title}, 1×${callers}`;
-      const min = callers > 1 ? rateMin : undefined;
+      const row = `${describeDelay(title, delayMs)}, 1×${callers}`;
+      const min = callers > 1 ? rateMin?.[delayMs] : undefined;
       note(`${row}: calls/s`, rates.ours);
       note(`${row}: ${peer.name}, calls/s`, rates.peer);
       note(`${row}: ÷ ${peer.name}${min ? ` (≥ ${min})` : ''}`, rates.ratio);

@@ -21,7 +21,9 @@ export function networkSection(): string {
   });
   return `## Across a network
 
-\`npm run bench -- network\` simulates a network by delaying every server response by 1 ms. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
+\`npm run bench -- network\` simulates a network by delaying every server response. The delay is 1 ms unless a row says otherwise. The measured round trip for a minimal request was ${new Intl.ListFormat('en-US').format(roundTrips)}. All locks are uncontended, and each transaction reads and writes one row.
+
+Both sides get a pool of 18 connections for 16 callers, so that no caller waits for a connection. **Holdfast needs those two spare connections**, because it leaves them free for your own queries and for nested calls. With a pool of 16, it would only run 14 transactions at once.
 
 The ratio is Holdfast's throughput divided by the baseline's, so a ratio above 1 means that Holdfast is faster. We run three rounds and take the median of each column separately, so a ratio may not exactly match the two rates next to it. These figures were measured on ${/Node\.js \d+/.exec(setting)![0]}.
 

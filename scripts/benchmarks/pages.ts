@@ -1,6 +1,7 @@
 /** Generates the benchmark pages and charts from the saved results. */
 import { GENERATED } from '../markdown.ts';
 import { drawBars, type Groups } from './chart.ts';
+import { guardsSection } from './guards.ts';
 import { networkSection } from './network.ts';
 import { listSaved, readFigure, readSaved } from './saved.ts';
 import { targetsSection } from './targets.ts';
@@ -130,7 +131,7 @@ Fencing tokens and a fair queue have a cost: an uncontended lock is slower in Ho
 
 ${METHOD}
 
-${networkSection()}${targetsSection()}## Jobs
+${networkSection()}${guardsSection()}${targetsSection()}## Jobs
 
 ![Jobs per second for Holdfast, pg-boss, Graphile Worker, and BullMQ](charts/jobs.svg)
 
@@ -160,7 +161,7 @@ Measured with ${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis
 
 Handoff time is the delay between one holder releasing a lock and the next waiter acquiring it. On Redis and PostgreSQL, the waiters are spread across eight processes. On the other backends, they're all in one process.
 
-The [full results](../bench/RESULTS.md) also cover guards and etcd, and list the command for each benchmark.
+The [full results](../bench/RESULTS.md) also cover etcd and guards with one write at a time, and list the command for each benchmark.
 `;
 }
 
@@ -173,5 +174,5 @@ function allFigures(): string {
     );
     return `## ${name}\n\n\`npm run bench -- ${name.split('.')[0]}\`: ${about}. ${setting}.\n\n| Metric | Measured |\n|---|--:|\n${rows.join('\n')}`;
   });
-  return `${GENERATED}\n\n# Full benchmark results\n\n${METHOD}\n\n${networkSection()}${targetsSection()}${sections.join('\n\n')}\n`;
+  return `${GENERATED}\n\n# Full benchmark results\n\n${METHOD}\n\n${networkSection()}${guardsSection()}${targetsSection()}${sections.join('\n\n')}\n`;
 }
