@@ -127,6 +127,40 @@ describe.skipIf(!hasPostgres).each(['the same grant', 'a newer grant'])(
       expect(rows).toEqual([{ mark: grant.token, writer: grant.token, session: grant.sessionId }]);
     });
 
+    it("replaces an older follower, which the fast path can't do", async () => {
+      const { pool, holdfast, grant, lock } = await useOnce();
+      await pool.query('insert into holdfast_guard.follower values ($1, $2, $1, null, false)', [
+        lock,
+        grant.token - 1,
+      ]);
+      await holdfast.withFence(grant, () => {});
+      expect((await pool.query('select from holdfast_guard.follower')).rowCount).toBe(0);
+    });
+
+    it('makes a permanent high-water mark an ordinary one, as the full token check does', async () => {
+      const scene = await useOnce();
+      await changeMark(scene, 'is_permanent = true');
+      await scene.holdfast.withFence(scene.grant, () => {});
+      const { rows } = await scene.pool.query('select is_permanent from holdfast_guard.mark');
+      expect(rows).toEqual([{ is_permanent: false }]);
+    });
+
+    it("waits for a locked mark for `waitTimeout`, and restores the session's `lock_timeout` afterward", async () => {
+      const { pool, holdfast, grant } = await useOnce();
+      // Like `prune`, this locks the mark's row without taking its advisory lock.
+      const pruner = await pool.connect();
+      await pruner.query('begin; select from holdfast_guard.mark for update');
+      pool.on('acquire', (client) => void client.query("set lock_timeout = '50ms'"));
+      const committing = pruner
+        .query('select pg_sleep(0.5); commit')
+        .finally(() => pruner.release());
+      const write = holdfast.withFence(grant, (tx) => tx.query('show lock_timeout'), {
+        waitTimeout: '1m',
+      });
+      const [{ rows }] = await Promise.all([write, committing]);
+      expect(rows).toEqual([{ lock_timeout: '50ms' }]);
+    });
+
     it('fails with the retryable error `unavailable` while the database is read-only', async () => {
       const { pool, holdfast, grant } = await useOnce();
       pool.on('acquire', (client) => void client.query('set default_transaction_read_only = on'));
