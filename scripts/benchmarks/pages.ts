@@ -15,7 +15,8 @@ The results use these terms:
 - A *cycle* is acquiring and releasing a lock once.
 - Labels such as \`1×16\` show the number of processes and the concurrent calls in each one. \`1×16\` is one process making 16 calls at once, and \`8×1\` is eight processes making one call each.
 - A *lease* is a Holdfast lock that expires unless it's renewed.
-- A *lease row* is a handwritten baseline that locks with an upsert and unlocks with a delete. It's durable, but it has no fencing token or queue.`;
+- A *lease row* is a handwritten baseline that locks with an upsert and unlocks with a delete. It's durable, but it has no fencing token or queue.
+- A *target* is a bound that we check our own changes against. Many targets are about a tenth below an earlier measurement, so meeting one doesn't mean that Holdfast beats the baseline.`;
 
 const LOADS = {
   '1 process': '1×1',
