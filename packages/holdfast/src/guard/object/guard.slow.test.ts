@@ -2,6 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { markOf } from '#support/marks.ts';
 import { ObjectServer } from '#support/servers/object-server.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -220,7 +221,7 @@ describe('the object store guard', () => {
     await guard.withFence(held(1), (objects) => objects.write('f', 'one'));
     const unsuitable = { code: 'unsupported', outcome: 'rejected' };
     await expect(
-      guard.withFence(held(2), (objects) => objects.write('f', 'two')),
+      useHandle(guard, held(2), (objects) => objects.write('f', 'two')),
     ).rejects.toMatchObject(unsuitable);
     expect(await text(guard, 'f')).toBe('one');
     await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
@@ -318,9 +319,9 @@ describe('the object store guard', () => {
       const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
       for (const [work, outcome] of [
         // A large write fails before it sends the pointer, but a small write's first PUT is its commit.
-        [() => guard.withFence(held(5), (objects) => objects.write('f', large('x'))), 'rejected'],
-        [() => guard.withFence(held(5), (objects) => objects.write('f', 'x')), 'unknown'],
-        [() => guard.withFence(held(5), (objects) => objects.read('f')), 'unknown'],
+        [() => useHandle(guard, held(5), (objects) => objects.write('f', large('x'))), 'rejected'],
+        [() => useHandle(guard, held(5), (objects) => objects.write('f', 'x')), 'unknown'],
+        [() => useHandle(guard, held(5), (objects) => objects.read('f')), 'unknown'],
       ] as const) {
         writes = 0;
         const message = expect.stringContaining(reason);
@@ -412,10 +413,10 @@ describe('the object store guard', () => {
     const prefixed = await guardObjects({ url }, { lock: 'b/{name}', prefix: '.b/' });
     const below = await guardObjects({ url: `${url}/eu` }, { lock: '{name}' });
     for (const late of [
-      prefixed.withFence({ lock: 'b/eu/f', token: 6 }, (objects) =>
+      useHandle(prefixed, { lock: 'b/eu/f', token: 6 }, (objects) =>
         objects.write('eu/f', 'second'),
       ),
-      below.withFence({ lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
+      useHandle(below, { lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
     ]) {
       await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     }
@@ -430,7 +431,7 @@ describe.each([
   it("rejects an older holder's write, and leaves nothing of it behind", async () => {
     const guard = await open();
     await guard.withFence(held(34), (objects) => objects.write('f', sized('new')));
-    const stale = guard.withFence(held(33), (objects) => objects.write('f', sized('old')));
+    const stale = useHandle(guard, held(33), (objects) => objects.write('f', sized('old')));
     await expect(stale).rejects.toMatchObject({ code: 'stale-token', outcome: 'rejected' });
     expect(await text(guard, 'f')).toBe('new');
     expect([...server.objects.keys()]).toHaveLength(1 + keysPerObject);

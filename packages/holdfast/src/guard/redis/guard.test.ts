@@ -3,6 +3,7 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { markOf } from '#support/marks.ts';
 import { grantOfStep, RULE_CASES } from '#support/rule-cases.ts';
 import { installed } from '#support/servers/daemon.ts';
@@ -480,7 +481,8 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('rejects `run` under a grant for several locks once any of them has a newer holder', async () => {
-    const late = guard.withFence(
+    const late = useHandle(
+      guard,
       { lock: ['a', 'b'], token: 5 },
       async (redis) => {
         await guard.fence({ lock: 'b', token: 9 });
