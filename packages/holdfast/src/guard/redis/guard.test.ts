@@ -84,7 +84,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         await eventually(() => proxy.swallowedBytes > 0, 'the request');
         clock.advance(10_000);
       };
-      return { proxy, locks, waitInVain, guard: await guardRedis(own, { locks, clock }) };
+      return {
+        own,
+        clock,
+        proxy,
+        locks,
+        waitInVain,
+        guard: await guardRedis(own, { locks, clock }),
+      };
     }
 
     it('`withLock` gives up its lock if the token check gets no response', async () => {
@@ -96,6 +103,22 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         waitInVain(),
       ]);
       expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
+    });
+
+    it('a queue of `withLock` calls fails after one timeout', async () => {
+      const { proxy, guard, waitInVain } = await setUp();
+      proxy.silence();
+      const call = () => guard.withLock('r', () => {}).catch(({ code }) => code);
+      const calls = Promise.all([call(), call(), call()]);
+      await waitInVain();
+      expect(await calls).toEqual(Array(3).fill('unavailable'));
+    });
+
+    it('`guardRedis` fails instead of hanging', async () => {
+      const { own, clock, proxy, waitInVain } = await setUp();
+      proxy.silence();
+      const opening = expect(guardRedis(own, { clock })).rejects;
+      await Promise.all([opening.toMatchObject({ code: 'unavailable' }), waitInVain()]);
     });
 
     it('a burst of writes fails after one timeout, and the lock is released', async () => {
@@ -110,6 +133,25 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       expect([outcomes[0], outcomes.at(-1)]).toEqual(['unknown', 'rejected']);
       expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
     });
+  });
+
+  it('sends requests again ten seconds after one was lost', async () => {
+    const clock = new ManualClock();
+    const lost = Promise.withResolvers<void>();
+    let isLosing = false;
+    const send = ([name, ...words]: RedisWord[]) =>
+      isLosing ? new Promise(() => lost.resolve()) : client.call(String(name), ...words);
+    const lossy = await guardRedis(send, { clock });
+    isLosing = true;
+    const first = expect(lossy.fence(held(1))).rejects.toThrow('no response');
+    await lost.promise;
+    isLosing = false;
+    clock.advance(10_000);
+    await first;
+    await expect(lossy.fence(held(1))).rejects.toThrow("wasn't sent");
+    await lossy.fence({ lock: 'other', token: 1 });
+    clock.advance(10_000);
+    await lossy.fence(held(1));
   });
 
   it('rejects a mistyped rule, which would otherwise let a token be reused', async () => {

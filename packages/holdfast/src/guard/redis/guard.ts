@@ -28,6 +28,7 @@ import {
   senderOf,
 } from './client.ts';
 import { RedisMarks } from './marks.ts';
+import { ResponseLimit } from './response-limit.ts';
 
 /** Even with `waitTimeout: 0`, Redis needs time to respond. */
 const WAIT_MS_MIN = 1_000;
@@ -85,10 +86,10 @@ export async function guardRedis(
   checkGuardOptions(options, { markKey: 'function' });
   const verifier = new GrantVerifier('redis', options);
   const keyPrefix = readKeyPrefix(client);
-  const send = senderOf(client, keyPrefix);
+  const requests = new ResponseLimit(senderOf(client, keyPrefix), verifier.clock);
   ensureConnected(client);
-  const warning = await probeServer(send);
-  const marks = new RedisMarks(send, verifier, { ...options, keyPrefix });
+  const warning = await probeServer(requests.send);
+  const marks = new RedisMarks(requests, verifier, { ...options, keyPrefix });
   await marks.probe();
   if (warning) warnOnce(WARNING_CODE, warning);
   warnOfSharedLoss(options);

@@ -3,7 +3,6 @@
  * "run" is one call to `run` on the guard's handle.
  */
 import { toHex } from '../../base/bytes.ts';
-import { setResponseTimeout } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Duration } from '../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
@@ -13,13 +12,12 @@ import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
 import { Pruning } from '../marks/pruning.ts';
-import { evaluate, type RedisWord, type Send, unsuitable } from './client.ts';
+import { evaluate, type RedisWord, unsuitable } from './client.ts';
+import type { ResponseLimit } from './response-limit.ts';
 import { CHECK_TOKEN, COUNT_KEYS, RESPONSE, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
 /** How many runs one guard can have in flight for one mark. */
 const RUNS_OPEN_MAX = 32;
-/** How long Redis has to respond before we assume that the connection is dead. */
-const RESPONSE_MS_MAX = 10_000;
 const NUMBERS_OF_MARK = ['token', 'readers', 'atMs'];
 /**
  * Matches the errors for a command that the server doesn't support or the user isn't allowed to
@@ -60,7 +58,7 @@ interface RedisMarksOptions {
 
 /** In these methods, `grants` represents a single grant, with one entry for each of its locks. */
 export class RedisMarks {
-  readonly #client: Send;
+  readonly #limit: ResponseLimit;
   readonly #verifier: GrantVerifier;
   readonly #markKey: (lock: string) => string;
   readonly #keyPrefix: string;
@@ -72,17 +70,15 @@ export class RedisMarks {
   #runs = 0;
   /** The number of the latest write that failed but could still reach Redis. */
   #lastLost = 0;
-  /** How many requests have timed out. */
-  #timeouts = 0;
   /** In a cluster, one script can't access both a mark and the guard's own keys. */
   #isCluster = false;
 
   constructor(
-    send: Send,
+    limit: ResponseLimit,
     verifier: GrantVerifier,
     { markKey = defaultMarkKey, markRetention, keyPrefix }: RedisMarksOptions,
   ) {
-    this.#client = send;
+    this.#limit = limit;
     this.#verifier = verifier;
     this.#markKey = markKey;
     this.#keyPrefix = keyPrefix;
@@ -148,21 +144,6 @@ export class RedisMarks {
     return this.#ensureAccepted(grants, response);
   }
 
-  /**
-   * Sends a request with a timeout, because Redis clients wait forever on a silent connection, and we'd keep renewing the
-   * lock meanwhile. Scripts can't block, so unlike with SQL, there's no slow request to tell it from.
-   */
-  readonly #send: Send = (words) =>
-    new Promise((resolve, reject) => {
-      const { clock } = this.#verifier;
-      const response = Promise.resolve(this.#client(words));
-      const cancel = setResponseTimeout(clock, { atMs: clock.now() + RESPONSE_MS_MAX }, () => {
-        this.#timeouts++;
-        reject(new Error(`there was no response in ${RESPONSE_MS_MAX} ms.`));
-      });
-      void response.then(resolve, reject).then(cancel);
-    });
-
   /** If `marks` is empty, this only pins the backend ID. */
   #checkToken(
     grant: VerifiedGrant,
@@ -185,7 +166,7 @@ export class RedisMarks {
       access,
       run,
     };
-    return evaluate(this.#send, CHECK_TOKEN, {
+    return evaluate(this.#limit.senderFor(grant.resource), CHECK_TOKEN, {
       keys: [
         ...marks.map(({ resource }) => this.#markKey(resource)),
         ...(hasGuardKeys ? this.#guardKeys : []),
@@ -223,12 +204,9 @@ export class RedisMarks {
     this.#open.set(mark, open);
     const number = ++this.#runs;
     const turn = Promise.resolve(open.at(-RUNS_OPEN_MAX)?.responded);
-    const timeouts = this.#timeouts;
-    const response = turn.then(() => {
-      // Otherwise, every batch of waiting runs would take its own timeout to fail.
-      if (this.#timeouts > timeouts) throw notSentError();
-      return send({ field: this.#runsField, number, lowestOpen: open[0]!.number });
-    });
+    const response = turn.then(() =>
+      send({ field: this.#runsField, number, lowestOpen: open[0]!.number }),
+    );
     const responded = Promise.allSettled([open.at(-1)?.responded, response]).then(() => {
       open.shift();
       if (open.length === 0) this.#open.delete(mark);
@@ -248,12 +226,15 @@ export class RedisMarks {
     const sweep = this.#pruning?.dueSweep(wallMs);
     if (!sweep) return;
     const words = [sweep.beforeMs, sweep.tokenMax, wallMs, SWEPT_MARKS_MAX].map(String);
-    const [count] = await evaluate(this.#send, SWEEP, { keys: this.#guardKeys, words });
+    const [count] = await evaluate(this.#limit.send, SWEEP, { keys: this.#guardKeys, words });
     if (Number(count) < SWEPT_MARKS_MAX) this.#pruning?.finishSweep(wallMs);
   }
 
   async #probeKeys(): Promise<void> {
-    const [count] = await evaluate(this.#send, COUNT_KEYS, { keys: [], words: ['GET', 'key'] });
+    const [count] = await evaluate(this.#limit.send, COUNT_KEYS, {
+      keys: [],
+      words: ['GET', 'key'],
+    });
     if (Number(count) === 1) return;
     throw unsuitable(
       "scripts need to call COMMAND GETKEYS to apply the client's `keyPrefix`. Allow that command, or use a client without a `keyPrefix` and add the prefix to `markKey` and your commands yourself.",
@@ -291,7 +272,7 @@ export class RedisMarks {
     } finally {
       // `DEL` can fail too, for example on a replica. Ignore that, so that it doesn't hide the
       // probe's error.
-      await this.#send(['DEL', this.#markKey(resource)]).catch(() => {});
+      await this.#limit.send(['DEL', this.#markKey(resource)]).catch(() => {});
     }
   }
 }
@@ -305,11 +286,6 @@ function parseMark(text: string): Mark {
   return JSON.parse(text, (name, value) =>
     NUMBERS_OF_MARK.includes(name) ? Number(value) : value,
   );
-}
-
-function notSentError(): HoldfastError {
-  const text = "The commands weren't sent, because Redis didn't respond to earlier ones.";
-  return new HoldfastError('unavailable', text);
 }
 
 /** The outcome is unknown, because Redis doesn't roll back the mark or the earlier commands. */
