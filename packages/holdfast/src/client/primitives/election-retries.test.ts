@@ -112,18 +112,19 @@ test.each(['leader', 'standby'])('`lead` outlasts rejected logins as the %s', as
 });
 
 test('`lead` retries any error from a guard once its callback has run', async () => {
+  const revoked = new HoldfastError('permission-denied', 'A privilege was revoked.');
   const { election, errors, elapse } = setUp();
   const fence = vi
     .fn(async () => {})
     .mockResolvedValueOnce()
-    .mockRejectedValueOnce(DENIED);
+    .mockRejectedValueOnce(revoked);
   const callback = vi.fn().mockImplementationOnce(fail);
   await Promise.all([election.lead(callback, { guards: [{ fence }] }), elapse(4)]);
-  expect(errors.at(-1)).toContain(DENIED.message);
+  expect(errors.at(-1)).toContain(revoked.message);
   expect(callback).toHaveBeenCalledTimes(2);
 });
 
-test.each(['unavailable', 'stale-token', 'conflict'] as const)(
+test.each(['unavailable', 'unauthenticated', 'stale-token', 'conflict'] as const)(
   '`lead` retries if a guard fails with `%s` before the first term',
   async (code) => {
     const { election, elapse } = setUp();

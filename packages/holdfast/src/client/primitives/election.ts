@@ -351,9 +351,10 @@ function isBadSetup({ cause, error }: Interruption, progress: Progress): boolean
   // We can't tell whether another library's error is transient.
   if (!HoldfastError.is(error) || isTransient(error)) return false;
   if (cause === 'campaign') return !progress.hasReachedBackend;
-  // A guard that rejects us in favor of another writer is working as it should.
-  const hasLostRace = HoldfastError.is(error, 'stale-token', 'conflict');
-  return cause === 'guards' && !progress.hasLed && !hasLostRace;
+  // A standby first uses its guards long after it has started. They logged in when they were opened, so a rejected login is
+  // something new. And a guard that rejects us in favor of another writer is working as it should.
+  const hasGuardWorked = HoldfastError.is(error, 'unauthenticated', 'stale-token', 'conflict');
+  return cause === 'guards' && !progress.hasLed && !hasGuardWorked;
 }
 
 function leaderOf([first]: readonly LockRequest[]): Leader | undefined {
