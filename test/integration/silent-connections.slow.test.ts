@@ -178,16 +178,24 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       await holdfast.withLock(lock, async (tx) => await orm.raw(tx, 'select 1'));
     });
 
-    it('`withFence` fails if the process is cut off before its transaction starts', async ({
-      expect,
-    }) => {
-      const { router, holdfast, lock } = await open(database.driver);
-      await using grant = await locks.acquire(lock);
-      await holdfast.fence(grant);
-      router.cutOffAt('');
-      const call = holdfast.withFence(grant, () => {});
-      await expect(call).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
-    });
+    it.for([
+      ['before the first one starts', ''],
+      ['during the first one', 'swallowed'],
+    ] as const)(
+      'queued `withFence` calls fail together if the process is cut off %s',
+      async ([, word], { expect }) => {
+        const { orm, router, holdfast, lock } = await open(database.driver);
+        await using grant = await locks.acquire(lock);
+        await holdfast.fence(grant);
+        router.cutOffAt(word);
+        const write = () =>
+          holdfast
+            .withFence(grant, async (tx) => await orm.raw(tx, "select 'swallowed'"))
+            .catch(({ code, outcome }) => `${code}, ${outcome}`);
+        const results = await Promise.all(Array.from({ length: 20 }, write));
+        expect(new Set(results)).toEqual(new Set(['unavailable, rejected']));
+      },
+    );
 
     it("queuing more statements doesn't hide that a process is cut off", async ({ expect }) => {
       const { orm, router, holdfast, lock } = await open(database.driver);

@@ -12,18 +12,22 @@ const RECHECK_MS = 2_000;
 export class ConnectionWatch {
   readonly #call: Call;
   readonly #transaction: OpenTransaction;
+  readonly #onCutOff: () => void;
   #hasWarned = false;
 
-  constructor(call: Call, transaction: OpenTransaction) {
+  /** `onCutOff` is called just before the transaction fails because this process can't reach the database at all. */
+  constructor(call: Call, transaction: OpenTransaction, onCutOff: () => void) {
     this.#call = call;
     this.#transaction = transaction;
+    this.#onCutOff = onCutOff;
   }
 
   /** Fails a transaction that's slow to open if this process can't reach the database at all. */
   watchOpening(): void {
-    this.#checkUntilDead('opening', this.#call.database.dialect.ping, () =>
-      this.#transaction.abort(unreachableError()),
-    );
+    this.#checkUntilDead('opening', this.#call.database.dialect.ping, () => {
+      this.#onCutOff();
+      this.#transaction.abort(unreachableError());
+    });
   }
 
   /** Fails the transaction if it's waiting for a statement whose response will never come. */
@@ -35,7 +39,9 @@ export class ConnectionWatch {
       if (!connection.isBusy()) return;
       // A connection that's still receiving responses works, even if no other connection does.
       const isSilent = connection.countResponses() === responses;
-      if (verdict === 'gone' || (verdict === 'unreachable' && isSilent)) connection.giveUp?.();
+      const isCutOff = verdict === 'unreachable' && isSilent;
+      if (isCutOff) this.#onCutOff();
+      if (isCutOff || verdict === 'gone') connection.giveUp?.();
       else if (verdict === 'unknown' && isSilent) this.#recommendHoldTimeout();
     });
   }
@@ -72,11 +78,10 @@ export class ConnectionWatch {
   }
 
   #recommendHoldTimeout(): void {
-    // Only a lease can outlive its holder's connection.
-    const name = this.#transaction.plan.grants[0]?.lockName;
+    const [name] = this.#transaction.names;
     if (name === undefined || this.#call.limit || this.#hasWarned) return;
     this.#hasWarned = true;
-    const text = `The transaction for "${name}" has made no progress for ${RESPONSE_MS_MAX / 1_000} s, and Holdfast can't check whether its connection is still alive. If that connection is dead, this process keeps the lock until the operating system closes it. Set \`holdTimeout\` to limit how long that can take.`;
+    const text = `The transaction for "${name}" has made no progress for ${RESPONSE_MS_MAX / 1_000} s, and Holdfast can't check whether its connection is still alive. If that connection is dead, the call hangs, and may keep the lock, until the operating system closes it. Set \`holdTimeout\` to limit how long that can take.`;
     this.#call.database.log('warn', text, { name, isAboutUsage: true });
   }
 }

@@ -18,7 +18,7 @@ const locks = await connect(process.env.BACKEND_URL!, { ttl: '5m', log: () => {}
 let text: Text;
 let step = (_name: string): void => {};
 /**
- * The outcome that the guard itself reported. We prefer it because `withLock` reports a lost lock
+ * The outcome that the guard itself reported. We prefer it because the lock client reports every failure
  * as `unknown`, in case the callback had other side effects, and ours has none.
  */
 let outcome: string | undefined;
