@@ -8,6 +8,7 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { type PgDatabase, type PgQueryResultHKT, pgTable, text } from 'drizzle-orm/pg-core';
 import { drizzle as drizzleOnPostgresJs } from 'drizzle-orm/postgres-js';
 import { PostgresDialect } from 'kysely';
+import { PostgresJSDialect } from 'kysely-postgres-js';
 import postgres from 'postgres';
 import postgres4 from 'postgres4';
 import type {
@@ -49,11 +50,14 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
  * PgBouncer doesn't support prepared statements before version 1.21. With `fetch_types` on,
  * postgres.js crashes the process if PgBouncer accepts a connection while the database is down.
  */
-const openPostgresJs = (url: string, max: number) =>
-  postgres(url, { max, prepare: false, fetch_types: false, onnotice: () => {} });
+const POSTGRES_JS = { prepare: false, fetch_types: false, onnotice: () => {} };
+const openPostgresJs = (url: string, max: number) => postgres(url, { ...POSTGRES_JS, max });
+const openPostgresJs4 = (url: string, max: number) => postgres4(url, { ...POSTGRES_JS, max });
+
+type OpenOrm = (url: string, max: number) => Orm | Promise<Orm>;
 
 /** `max` is the size of the pool. */
-export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | Promise<Orm>>> = {
+export const ORMS: Readonly<Record<string, OpenOrm>> = {
   pg(url, max) {
     const pool = openPool(url, { max });
     return orm(pool, {
@@ -84,7 +88,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
     });
   },
   'postgres.js 4'(url, max) {
-    const client = postgres4(url, { max, prepare: false, fetch_types: false, onnotice: () => {} });
+    const client = openPostgresJs4(url, max);
     return orm(client, {
       find: (tx, seat) => tx`select * from sales where seat = ${seat}`,
       sell: (tx, sale) => tx`insert into sales ${tx(sale)}`,
@@ -106,3 +110,20 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
   Sequelize: openSequelize,
   MikroORM: openMikroOrm,
 };
+
+/** This keeps `fetch_types` on, because postgres.js 3 otherwise hangs when Kysely reserves a new connection. */
+const dialectOn3 = (url: string, max: number) =>
+  new PostgresJSDialect({ postgres: postgres(url, { ...POSTGRES_JS, max, fetch_types: true }) });
+const dialectOn4 = (url: string, max: number) =>
+  new PostgresJSDialect({ postgres: openPostgresJs4(url, max) as never });
+
+/** Libraries that use postgres.js through `kysely-postgres-js`. `createHoldfast` doesn't accept them. */
+export const POSTGRES_JS_ORMS: Readonly<Record<string, OpenOrm>> = {
+  'Kysely on postgres.js 3': (url, max) => openKysely(dialectOn3(url, max)),
+  'Kysely on postgres.js 4': (url, max) => openKysely(dialectOn4(url, max)),
+  'MikroORM on postgres.js 3': (url, max) => openMikroOrm(url, max, dialectOn3(url, max)),
+  'MikroORM on postgres.js 4': (url, max) => openMikroOrm(url, max, dialectOn4(url, max)),
+};
+
+export const openDrizzleOnPostgresJs4: OpenOrm = (url, max) =>
+  drizzleOrm(drizzleOnPostgresJs(openPostgresJs4(url, max) as never));

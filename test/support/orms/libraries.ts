@@ -140,7 +140,7 @@ export async function openSequelize(url: string, max: number) {
   });
 }
 
-export async function openMikroOrm(clientUrl: string, max: number) {
+export async function openMikroOrm(clientUrl: string, max: number, dialect?: Dialect) {
   const { EntitySchema } = await import('@mikro-orm/core');
   const driver: unknown = await (isMysql(clientUrl)
     ? import('@mikro-orm/mysql')
@@ -158,6 +158,7 @@ export async function openMikroOrm(clientUrl: string, max: number) {
     clientUrl,
     entities: [sales],
     pool: { min: 0, max },
+    ...(dialect && { driverOptions: dialect }),
     ensureDatabase: false,
     logger() {},
   });

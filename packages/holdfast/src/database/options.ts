@@ -104,7 +104,8 @@ export interface DatabaseFenceOptions<Tx> extends FenceOptions {
   /**
    * A transaction that you started yourself. Call `fence` before you read anything, and roll back
    * if it throws. On PostgreSQL and MySQL, you can also pass a function that runs a statement in
-   * your transaction and returns the rows.
+   * your transaction and returns the rows. That function must not wrap postgres.js 3, which
+   * Holdfast can't always detect.
    */
   readonly tx?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
 }

@@ -16,6 +16,7 @@ import type { Connection, Dialect, DialectHost } from '../dialect.ts';
 import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
+import { ensureNotVersion3, ensureSafeDriver } from './clients/own-transaction.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
@@ -128,6 +129,7 @@ class PostgresDialect implements Dialect, Server {
     const send = chooseSender(tx);
     const { token } = tokenCheck.grants[0]!;
     try {
+      await ensureSafeDriver(tx);
       // We look for "accepted" followed by the token in the result. The database concatenates those
       // two parts, so the full string isn't in the SQL text. That way, a query object that was
       // built but never run can't pass the check.
@@ -159,17 +161,4 @@ class PostgresDialect implements Dialect, Server {
   #evaluate(expression: string): Promise<ResultText> {
     return evaluate(this.driver, this.verifier.clock, expression);
   }
-}
-
-/**
- * Throws `unsupported` for postgres.js 3, which keeps sending a transaction's statements after it
- * reconnects. We can't intercept them in a transaction that the application started. We detect the
- * version from the query result, because Drizzle or a wrapper function may hide the client.
- */
-function ensureNotVersion3(result: unknown): void {
-  if (!Array.isArray(result) || !Object.hasOwn(result, 'statement')) return;
-  throw new HoldfastError(
-    'unsupported',
-    "Can't fence your own transaction with postgres.js 3, because if its connection is lost, the remaining statements would commit on the next connection. Call withFence(grant, callback), or use postgres.js 4.",
-  );
 }

@@ -141,8 +141,12 @@ function hiddenCommitError(cause: unknown): HoldfastError {
   return new HoldfastError('invalid-argument', text, { outcome: 'unknown', cause });
 }
 
+/** What to do with a client that the guard can't run its transactions on. */
+export const FENCE_ADVICE =
+  "You can protect another library's transactions with fence(grant, { tx }), but only if it runs on pg or postgres.js 4.";
+
 export function unsuitableClient(problem: string, cause?: unknown): HoldfastError {
-  const text = `Holdfast can't work with this client because ${problem}. Pass a pg pool instead, and protect your own transactions with fence(grant, { tx }).`;
+  const text = `Holdfast can't work with this client because ${problem}. Pass a pg pool instead. ${FENCE_ADVICE}`;
   return new HoldfastError('unsupported', text, { cause });
 }
 

@@ -473,18 +473,6 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     });
   });
 
-  it.each(Object.keys(ORMS).filter((name) => name.includes('postgres.js 3')))(
-    '`fence` rejects a transaction of %s, which would outlive its connection',
-    async (name) => {
-      const { holdfast } = await openProcess();
-      const orm = await ORMS[name]!(server.url, 1);
-      const fencing = locks.withLock('a', (grant) =>
-        orm.transact((tx) => holdfast.fence(grant, { tx: tx as never })),
-      );
-      await expect(fencing.finally(orm.close)).rejects.toThrow('Call withFence(grant, callback)');
-    },
-  );
-
   it('an idle callback gets a logged hint that it may be using the pool instead of `tx`', async () => {
     const pool = openPool(server.url);
     onTestFinished(() => pool.end());

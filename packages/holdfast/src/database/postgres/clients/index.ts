@@ -10,6 +10,7 @@ import {
   type OrmTransaction,
   wrapInDrizzle,
 } from '../../orms/index.ts';
+import { FENCE_ADVICE } from '../errors.ts';
 import type { Driver } from '../gate.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
 
@@ -49,7 +50,7 @@ export async function chooseDriver(client: Foreign): Promise<Driver> {
     'Unsupported database client. Pass a pg pool, a postgres.js instance, or Drizzle on top of either. You can also pass Prisma, TypeORM, Sequelize, MikroORM, Kysely, or Knex on PostgreSQL. ' +
       "Holdfast starts its own transactions, so it can't use an open transaction, a single connection, or an HTTP driver. " +
       'On Neon, pass a pool instead of neon(). For PGlite, pass a pool that connects to its socket server. ' +
-      'With any other library, pass a pg pool and protect your own transactions with fence(grant, { tx }).',
+      `Otherwise, pass a pg pool. ${FENCE_ADVICE}`,
   );
 }
 

@@ -5,9 +5,11 @@ import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
 import type { Driver, ResultText, StatementGate } from '../gate.ts';
+import { ensureOfficialAdapter } from './own-transaction.ts';
 import { mendConnectionLeak } from './prisma-6.ts';
 
 export async function prismaDriver(prisma: Foreign): Promise<Driver> {
+  ensureOfficialAdapter(prisma);
   await mendConnectionLeak(prisma);
   const transact = async (gate: StatementGate): Promise<void> => {
     const { opening, closing } = gate.script;
