@@ -18,12 +18,13 @@ import { chooseSender } from '../orms/index.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
 import { ensureNotVersion3, ensureSafeDriver } from './clients/own-transaction.ts';
 import { probeClient } from './clients/probe.ts';
-import { PostgresConnection, type Server } from './connection.ts';
+import type { Server } from './connection.ts';
 import { databaseError } from './errors.ts';
 import { runOutside } from './follow-exits.ts';
 import type { Driver, ResultText } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
+import { isBlockedByFollower, prepareRetry, SuccessorConnection } from './older-follower.ts';
 import { checkServer, prepareDatabase, type ServerUse } from './setup.ts';
 import { postgresStore } from './store.ts';
 import { explainRejection, tokenCheckSql } from './token-check.ts';
@@ -122,7 +123,7 @@ class PostgresDialect implements Dialect, Server {
   }
 
   createConnection(transaction: Transaction): Connection {
-    return new PostgresConnection(this, transaction);
+    return new SuccessorConnection(this, transaction);
   }
 
   async checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void> {
@@ -139,6 +140,8 @@ class PostgresDialect implements Dialect, Server {
       ensureNotVersion3(result);
       if (inspect(result, { depth: 4 }).includes(`accepted${token}`)) return;
     } catch (error) {
+      if (isBlockedByFollower(error))
+        throw await prepareRetry(this.driver, this.verifier.clock, tokenCheck);
       throw explainRejection(databaseError(error), tokenCheck.grants, this.verifier);
     }
     throw invalidArgument(

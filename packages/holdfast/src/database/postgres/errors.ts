@@ -50,6 +50,7 @@ export const STATES = {
   writeWithoutLock: 'HF002',
   otherBackend: 'HF005',
   tooOld: 'HF008',
+  olderFollower: 'HF010',
 } as const;
 
 /** Our error codes, by SQLSTATE or by its first two characters. */
@@ -62,6 +63,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   HF006: 'wrong-lock',
   HF007: 'unsupported',
   [STATES.tooOld]: 'token-too-old',
+  [STATES.olderFollower]: 'conflict',
   // The value can't be stored, such as a string that contains a null byte.
   '22': 'invalid-argument',
   // Unique violation.

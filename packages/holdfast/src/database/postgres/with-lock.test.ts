@@ -485,6 +485,24 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
 });
 
 describe.skipIf(!hasPostgres)('the next holder', () => {
+  it.each(Object.keys(ORMS))(
+    'replaces a follower at repeatable read on %s, even with `waitTimeout: 0`',
+    async (name) => {
+      const orm = await ORMS[name]!(server.url, 1);
+      onTestFinished(async () => void (await orm.close()));
+      const options = { locks, isolation: 'repeatable read', poolSize: 1 } as const;
+      const holdfast = await openHoldfast(orm.client, options);
+      // Register the follower with SQL, because `follow` would patch `pg` permanently.
+      await locks.withLock('a', async (grant) => {
+        await holdfast.fence(grant);
+        await admin.query(`select holdfast_guard.add_follower('a')`);
+      });
+      const sell = (tx: unknown) => orm.sell(tx, { seat: '1', customer: 'ann' });
+      await holdfast.withLock('a', sell, { waitTimeout: 0 });
+      expect(await customers()).toEqual(['ann']);
+    },
+  );
+
   it('terminates the connection of a holder that lost its lease, even during a long statement', async () => {
     const [{ holdfast }, { holdfast: next }] = await Promise.all([openProcess(), openProcess()]);
     const sleep = 'select pg_sleep(52)';

@@ -69,12 +69,21 @@ $body$;
 
 -- Waits for an older follower's transactions, and keeps it from starting new ones. The caller must
 -- have locked the mark.
+--
+-- This only works at "read committed". At a stricter level, the caller's snapshot would miss what the
+-- follower has committed since, and PostgreSQL wouldn't report a conflict, because the follower's
+-- transactions don't write the mark.
 create function holdfast_guard.replace_follower(lock text, token bigint) returns boolean
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   key bigint := holdfast_guard.find_older_follower(lock, token, null);
 begin
   if key is null then return false; end if;
+  if current_setting('transaction_isolation') <> 'read committed' then
+    raise exception using errcode = 'HF010',
+      message = format('The previous holder of %L used holdfast.follow, so this transaction''s snapshot may be missing its writes.', lock),
+      hint = 'Call holdfast_guard.fence with the rule ''fence'' in a separate transaction at "read committed", and then retry this transaction.';
+  end if;
   perform pg_advisory_xact_lock(key);
   delete from holdfast_guard.follower f where f.resource = lock;
   return true;
