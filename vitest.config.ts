@@ -73,6 +73,7 @@ const REAL_TIME = [
   'test/integration/http-locks/handler.slow.test.ts',
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
+  'test/suites/database/frozen-holder.slow.test.ts',
   // When MongoDB is short of CPU time, it can stall all writes for longer than a job's lease.
   'test/suites/jobs/bursts.slow.test.ts',
 ];

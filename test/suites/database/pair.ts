@@ -30,6 +30,8 @@ export type DatabaseName = 'PostgreSQL' | 'MySQL' | 'MongoDB' | 'SQLite' | 'an a
  * implicit transactions ignore `tx`.
  */
 export interface DatabaseClient {
+  /** Pass this instead of `tx` to run an operation outside any transaction. */
+  readonly pool?: unknown;
   guard(options: HoldfastOptions): Promise<Holdfast<unknown>>;
   sell(tx: unknown, sale: Sale): unknown;
   countSales(tx: unknown, seat: string): Promise<number>;

@@ -37,6 +37,7 @@ export function toClient(open: OpenLibrary): OpenClient {
       await second.query(`kill is_used_lock('${seat}')`).finally(() => second.end());
     };
     return {
+      pool: orm.client,
       guard(given) {
         const [client, options] = [orm.client as never, { ...orm.options, ...given, poolSize }];
         return isMysql
