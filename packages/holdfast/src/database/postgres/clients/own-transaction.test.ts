@@ -127,14 +127,14 @@ describe.skipIf(!hasPostgres)('`fence` in your own transaction', () => {
     expect([await run(), await run()]).toEqual([2, 1]);
   });
 
-  it('rejects Knex on a driver that imitates pg', async () => {
+  it('rejects Knex on a driver that only looks like pg', async () => {
     const db = knex({ client: 'pg', connection: server.url });
     db.client.driver = disguiseVersion3();
     closeLater(() => db.destroy());
     await expect(db.transaction(fence)).rejects.toMatchObject(UNSUPPORTED);
   });
 
-  it('rejects TypeORM on a driver that imitates pg', async () => {
+  it('rejects TypeORM on a driver that only looks like pg', async () => {
     const source = new DataSource({
       type: 'postgres',
       url: server.url,
@@ -147,7 +147,7 @@ describe.skipIf(!hasPostgres)('`fence` in your own transaction', () => {
     await expect(throughRunner).rejects.toMatchObject(UNSUPPORTED);
   });
 
-  it('rejects Sequelize on a driver that imitates pg', async () => {
+  it('rejects Sequelize on a driver that only looks like pg', async () => {
     const db = new Sequelize(server.url, { dialectModule: disguiseVersion3(), logging: false });
     closeLater(() => db.close());
     await expect(db.transaction(fence)).rejects.toMatchObject(UNSUPPORTED);
