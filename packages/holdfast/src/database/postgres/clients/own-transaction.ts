@@ -3,10 +3,12 @@
  * transaction by terminating its connection, so the driver must then fail its remaining statements.
  * `pg` and postgres.js 4 do. postgres.js 3 sends them on its next connection, where they commit.
  */
-import { randomUUID } from 'node:crypto';
+
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { toHex } from '../../../base/bytes.ts';
+import { systemRandom } from '../../../base/node/system.ts';
 import { HoldfastError } from '../../../model/errors.ts';
-import type { Foreign } from '../../orms/foreign.ts';
+import { type Foreign, requireMembers } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 
 /** A library that hides its driver's results, and that can run on a driver of the user's choice. */
@@ -51,8 +53,10 @@ export function ensureNotVersion3(result: unknown): void {
  * Throws `unsupported` if a Prisma client or transaction uses a third-party adapter, which could run on
  * any driver. Prisma's own adapters don't use postgres.js, and neither does Prisma 6 without an adapter.
  */
-export function ensureOfficialAdapter({ _engineConfig: config }: Foreign): void {
-  if (config && (!config.adapter || config.adapter.adapterName?.startsWith('@prisma/'))) return;
+export function ensureOfficialAdapter(prisma: Foreign): void {
+  requireMembers('Prisma', prisma, ['_engineConfig']);
+  const { adapter } = prisma._engineConfig;
+  if (!adapter || adapter.adapterName?.startsWith('@prisma/')) return;
   throw new HoldfastError(
     'unsupported',
     "Holdfast can't work with this Prisma adapter, because it can't tell whether the adapter stops a transaction that has lost its connection. Use @prisma/adapter-pg.",
@@ -83,7 +87,7 @@ function findLibrary(tx: Foreign): Library | undefined {
 
 /** Returns true if `pg` or postgres.js 4 handles the statement. Only `pg` calls a parameter's `toPostgres` method. */
 async function probeDriver({ send }: Library): Promise<boolean> {
-  const id = randomUUID();
+  const id = toHex(systemRandom.bytes(16));
   let isSafe = false;
   const toPostgres = (): string => {
     isSafe = true;

@@ -20,6 +20,7 @@ it('rejects an object that only has the same method names as a supported client'
   Object.assign(idle, {
     _extensions: { isEmpty: () => true },
     _engine: { transaction() {} },
+    _engineConfig: {},
     _requestHandler: { request() {} },
   });
   await expect(createHoldfast(idle)).rejects.toThrow("didn't finish the transaction");
