@@ -13,17 +13,18 @@ import { findServerError, STATES } from './errors.ts';
 import { type Driver, evaluate } from './gate.ts';
 import { tokenCheckSql } from './token-check.ts';
 
-/** One of the guard's own transactions. If an older follower is in its way, the call retries it. */
+/**
+ * One of the guard's own transactions. If an older follower is in its way, it replaces that follower
+ * before it fails with `conflict`, so that the call's retry succeeds.
+ */
 export class SuccessorConnection extends PostgresConnection {
   override async transact(): Promise<unknown> {
     try {
       return await super.transact();
     } catch (error) {
       const { phase, plan } = this.transaction;
-      if (phase === 'opening' && isBlockedByFollower(error)) {
+      if (phase === 'opening' && isBlockedByFollower(error))
         await replaceFollowers(this.driver, plan.clock, plan);
-        this.transaction.decline('follower-replaced');
-      }
       throw error;
     }
   }
