@@ -50,6 +50,7 @@ export const STATES = {
   writeWithoutLock: 'HF002',
   otherBackend: 'HF005',
   tooOld: 'HF008',
+  olderFollower: 'HF010',
 } as const;
 
 /** Our error codes, by SQLSTATE or by its first two characters. */
@@ -62,6 +63,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   HF006: 'wrong-lock',
   HF007: 'unsupported',
   [STATES.tooOld]: 'token-too-old',
+  [STATES.olderFollower]: 'conflict',
   // The value can't be stored, such as a string that contains a null byte.
   '22': 'invalid-argument',
   // Unique violation.
@@ -141,8 +143,12 @@ function hiddenCommitError(cause: unknown): HoldfastError {
   return new HoldfastError('invalid-argument', text, { outcome: 'unknown', cause });
 }
 
+/** What to do with a client that the guard can't run its transactions on. */
+export const FENCE_ADVICE =
+  "You can protect another library's transactions with fence(grant, { tx }), but only if it runs on pg or postgres.js 4.";
+
 export function unsuitableClient(problem: string, cause?: unknown): HoldfastError {
-  const text = `Holdfast can't work with this client because ${problem}. Pass a pg pool instead, and protect your own transactions with fence(grant, { tx }).`;
+  const text = `Holdfast can't work with this client because ${problem}. Pass a pg pool instead. ${FENCE_ADVICE}`;
   return new HoldfastError('unsupported', text, { cause });
 }
 
