@@ -18,16 +18,11 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { BACKEND_PACKAGES, withBackend } from '../support/backends.ts';
 import { type Case, GROUPS, isStuckWithoutNotices } from './progress/cases.ts';
 import { DATABASES } from './progress/databases.ts';
-import { Scene } from './progress/scene.ts';
+import { type Recorder, Scene } from './progress/scene.ts';
+import { runSilence } from './progress/silence/run.ts';
 import { listCases, prepareCase, prepareControl } from './progress/transactions.ts';
 
 const BACKENDS = ['postgres', 'redis', 'etcd', 'directory'];
-
-interface Recorder {
-  isChosen(one: { readonly name: string }): boolean;
-  record(name: string, outcome: Promise<number | string>): Promise<void>;
-  readonly control: Record<string, boolean>;
-}
 
 export const experiment: Experiment = {
   about:
@@ -37,9 +32,12 @@ export const experiment: Experiment = {
     'redis-server': 'redis-server',
     mariadbd: 'mariadb-server',
     mongod: 'conda-forge:mongodb',
+    pgbouncer: 'pgbouncer',
+    git: 'git',
   },
   async run(context: Context): Promise<Report> {
-    const { backend, database, case: text } = context.options;
+    const { backend, database, silence, case: text } = context.options;
+    const runsAll = !backend && !database && !silence;
     const results: Record<string, number | string> = {};
     const control: Record<string, boolean> = {};
     let failures = 0;
@@ -55,15 +53,16 @@ export const experiment: Experiment = {
         context.log(`${name}: ${results[name]}`);
       },
     };
-    if (backend || !database)
+    if (backend || runsAll)
       for (const kind of typeof backend === 'string' ? [backend] : BACKENDS)
         await runBackend(context, kind, recorder);
-    if (database || !backend)
+    if (database || runsAll)
       await runDatabases(
         context,
         typeof database === 'string' ? [database] : Object.keys(DATABASES),
         recorder,
       );
+    if (silence || runsAll) await runSilence(context, recorder);
     const broke = Object.values(control).every(Boolean);
     return {
       ok: failures === 0 && broke,

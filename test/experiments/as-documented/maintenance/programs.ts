@@ -1,6 +1,5 @@
 /** The long-running programs in the docs, and how to tell that each one is making progress. */
-import { execFileSync, spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs';
+import { existsSync, readFileSync, statSync, symlinkSync } from 'node:fs';
 import { get } from 'node:http';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -8,6 +7,7 @@ import { replaceOnce } from '#support/replace-once.ts';
 import { findBlocks } from '../../../../scripts/markdown.ts';
 import { installPacked } from '../../../../scripts/packed.mjs';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
+import { installFromHistory, readHistory } from '../../support/history.ts';
 import type { Counter, Program } from './deployment.ts';
 
 /** The last commit of 1.0.0-rc.4. */
@@ -27,11 +27,7 @@ export function installCurrent(project: string): Promise<void> {
 
 /** Installs the sources of rc.4 from the Git history. */
 export function installControl(project: string): void {
-  const library = join(project, 'node_modules/holdfast');
-  mkdirSync(library, { recursive: true });
-  const input = readHistory('archive', `${RC4}:packages/holdfast`);
-  execFileSync('tar', ['-x', '-C', library], { input });
-  symlinkSync(resolve('node_modules'), join(library, 'node_modules'));
+  installFromHistory(RC4, join(project, 'node_modules/holdfast'));
   symlinkSync(resolve('node_modules/pg'), join(project, 'node_modules/pg'));
 }
 
@@ -222,12 +218,4 @@ function findBlock(page: string, start: string): string {
   const block = findBlocks(page).find(({ code }) => code.startsWith(start));
   if (!block) throw new Error(`No code block starts with "${start}".`);
   return block.code;
-}
-
-function readHistory(...args: readonly string[]): Buffer {
-  const { status, stdout, stderr } = spawnSync('git', args, { maxBuffer: 2 ** 28 });
-  if (status === 0) return stdout;
-  throw new Error(
-    `The control needs commit ${RC4} from the Git history. In a shallow clone, run "git fetch --unshallow" first: ${stderr}`,
-  );
 }

@@ -33,7 +33,8 @@ async function openPostgres({ cleanup }: Context): Promise<RunningDatabase> {
   for (const text of ['create role shop login', 'create database shop owner shop'])
     assert.equal((await server.psql(text)).stderr, '');
   const url = `postgres://shop@127.0.0.1:${server.port}/shop`;
-  const pool = new pg.Pool({ connectionString: url }).on('error', () => {});
+  // An idle connection stays open, because closing it would make room on a server that's full.
+  const pool = new pg.Pool({ connectionString: url, idleTimeoutMillis: 0 }).on('error', () => {});
   cleanup(() => pool.end());
   await pool.query(CREATE_NOTES);
   const find = "select from pg_stat_activity where wait_event = 'PgSleep' and query ~ $1";

@@ -19,6 +19,13 @@ export const BOUND_MS = TTL_MS + 2_000;
 const START_MS_MAX = 600_000;
 const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
 
+/** Chooses the cases to run, and collects their results. */
+export interface Recorder {
+  isChosen(one: { readonly name: string }): boolean;
+  record(name: string, outcome: Promise<number | string>): Promise<void>;
+  readonly control: Record<string, boolean>;
+}
+
 export class Scene implements AsyncDisposable {
   /** The name of the lock that this case uses. */
   readonly name: string = randomUUID();
