@@ -98,9 +98,10 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   // so on a busy machine, rejecting every new connection would cause a full outage.
   proxy.connectionsMax = 1;
   proxy.cut(1);
-  const ms = await measureHandoff(scene, waiter);
-  assert(proxy.refused > 0 && proxy.connections === 1, 'no connection was refused');
-  return ms;
+  // On a busy machine, the cut can interrupt the connection's handshake. The client then backs off
+  // for longer than a handoff takes, so only start the handoff once the client has been refused.
+  await eventually(() => proxy.refused > 0, 'a refused connection');
+  return await measureHandoff(scene, waiter);
 }
 
 /** Gives the waiter a pool with one connection, and a role that isn't allowed to open a second. */
