@@ -18,7 +18,7 @@ jobs:
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
-          fetch-depth: 0 # The control of `prove maintenance` runs an earlier commit.
+          fetch-depth: 0 # The controls of `prove maintenance` and `prove progress` run earlier commits.
       - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       # Some tests ask Git for the list of tracked files. The container's user doesn't own the
       # checkout, so Git has to be told to trust it.

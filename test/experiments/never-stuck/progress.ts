@@ -3,13 +3,23 @@
  * TTL plus two seconds, or `connect` fails and explains the fix. A case also fails if its fault
  * never fired.
  *
+ * The silence cases use the default TTL, and strike just before and just after each request of
+ * `withLock`, `withFence`, a leader's renewal, and a job's checkpoint. They either silence a
+ * replica's open connections, or cut the replica off from its database. A healthy replica must
+ * proceed within three TTLs, and every outcome must match the data. Next to them, healthy 60-second
+ * statements must commit even though no second connection is available.
+ *
  * - `--backend NAME` runs one backend's faults.
  * - `--database [NAME]` runs the mid-transaction faults on one database, or on all of them.
+ * - `--silence [SETUP]` runs the silence cases, or those whose names start with the setup, such as
+ *   `mariadb` or `slow`. With `--long`, it strikes at every step where it otherwise takes a sample.
  * - `--case TEXT` runs the cases whose names contain the text.
- * - `--background` makes clients release locks in the background.
+ * - `--background` makes clients release locks in the background, and skips the silence cases.
  *
  * For backends, the control is a waiter that relies on a notification that never arrives, so it
  * holds the lock without knowing. For databases, the control is a frozen holder without the guard.
+ * For silence, the controls are an earlier commit, which needs the Git history, and the setups that
+ * need a timeout running without one.
  */
 
 import { startRedis } from '#support/servers/redis.ts';
@@ -62,7 +72,7 @@ export const experiment: Experiment = {
         typeof database === 'string' ? [database] : Object.keys(DATABASES),
         recorder,
       );
-    if (silence || runsAll) await runSilence(context, recorder);
+    if (silence || (runsAll && !context.options.background)) await runSilence(context, recorder);
     const broke = Object.values(control).every(Boolean);
     return {
       ok: failures === 0 && broke,

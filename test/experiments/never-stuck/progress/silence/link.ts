@@ -32,9 +32,14 @@ export class Link {
     return (this.#server.address() as AddressInfo).port;
   }
 
-  /** Closes the silent connections, and lets new ones through. */
-  repair(): void {
+  /** Lets new connections through again. The silent ones stay silent. */
+  reconnect(): void {
     this.#isCutOff = false;
+  }
+
+  /** Undoes the fault, so that the replica can shut down. */
+  repair(): void {
+    this.reconnect();
     for (const { sockets, isSilent } of this.#connections)
       if (isSilent) for (const socket of sockets) socket.destroy();
   }

@@ -39,11 +39,12 @@ export async function openReplica(deployment: Deployment): Promise<Replica> {
   const { createHoldfast } = await import(`${library}/src/database/${store}/index.ts`);
   const opened = await openClient(deployment);
   const holdfast = await createHoldfast(opened.client, { locks, log: () => {} });
-  return {
-    ...opened,
-    holdfast,
-    [Symbol.asyncDispose]: () => holdfast.close().finally(opened.close),
+  const close = async (): Promise<void> => {
+    await holdfast.close();
+    // mysql2 rejects if one of its idle connections turns out to be dead, which doesn't matter here.
+    await opened.close().catch(() => {});
   };
+  return { ...opened, holdfast, [Symbol.asyncDispose]: close };
 }
 
 async function openClient({ store, url, orm }: Deployment): Promise<Client> {

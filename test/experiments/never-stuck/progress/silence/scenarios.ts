@@ -12,7 +12,7 @@ export interface Stage {
   readonly name: string;
   readonly faulty: Replica;
   readonly healthy: Replica;
-  readonly holdTimeout: number | undefined;
+  readonly timeoutMs: number | undefined;
   /** Runs the call whose requests are the scenario's steps. Only the first one counts. */
   watch<T>(call: () => Promise<T>): Promise<T>;
   /** Resolves when the faulty replica next sends a request. */
@@ -46,10 +46,10 @@ export const SCENARIOS = {
   checkpoint,
 } satisfies Record<string, Scenario>;
 
-function lock({ name, faulty, healthy, holdTimeout, watch, write }: Stage, options: object) {
+function lock({ name, faulty, healthy, timeoutMs, watch, write }: Stage, options: object) {
   const run = (replica: Replica) =>
     write(replica, 'row', (insert) =>
-      replica.holdfast.withLock(name, insert, { ...options, holdTimeout }),
+      replica.holdfast.withLock(name, insert, { ...options, holdTimeout: timeoutMs }),
     );
   watch(() => run(faulty)).catch(() => {});
   return () => run(healthy);
@@ -84,7 +84,7 @@ function lead(stage: Stage, act: (leadership: Leadership) => Promise<unknown>) {
 }
 
 /** The faulty replica starts a job, and the healthy replica waits until either has finished it. */
-function checkpoint({ name, faulty, healthy, watch, write }: Stage) {
+function checkpoint({ name, faulty, healthy, timeoutMs, watch, write }: Stage) {
   const define = (replica: Replica) =>
     replica.holdfast.defineJob(
       name,
@@ -95,7 +95,7 @@ function checkpoint({ name, faulty, healthy, watch, write }: Stage) {
           await (page === 1 ? watch(save) : save());
         }
       },
-      { initialCheckpoint: 0 },
+      { initialCheckpoint: 0, timeout: timeoutMs },
     );
   define(faulty)
     .enqueue(null, { id: name })

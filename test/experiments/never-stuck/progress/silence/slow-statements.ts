@@ -51,8 +51,9 @@ export async function runSlowCase(
     store,
     orm,
     url: full === 'pgbouncer' ? await addPgBouncer(stack, url, 2) : url,
-    // Renewing a lease can need a connection too, so only a transaction lock stays in the database.
-    locks: store === 'postgres' && call === 'withLock' ? undefined : redisUrl,
+    // `withLock` on `pg` uses a transaction lock, except on a full server. There, the lock backend
+    // would make room by closing its idle connection.
+    locks: call === 'withLock' && !orm && full !== 'server' ? undefined : redisUrl,
   });
   stack.use(replica);
   const sleep = (seconds: number) =>

@@ -11,17 +11,23 @@ import { addPgBouncer, type Deployment, openReplica, withPort } from './replica.
 import { PAGES, SCENARIOS, type Stage } from './scenarios.ts';
 
 const BOUND_MS = 3 * DEFAULT_TTL_MS;
-const SETTLE_MS_MAX = 180_000;
+
+/** How long a call without `waitTimeout` waits for a connection, even if that one's login hangs. */
+const DEFAULT_WAIT_MS = 60_000;
 /** Lets the requests that follow a login or an election finish, so they don't count as steps. */
 const QUIET_MS = 500;
 const HEADER_BYTES = { postgres: 5, mysql: 5, mongodb: 25 };
 const PGBOUNCER_DEFAULT_POOL_SIZE = 20;
 
+export const WRITE = /^insert (into )?notes/;
+export const COMMIT = /^(commit|release savepoint)/;
+
 export interface Plan extends Deployment {
   readonly scenario: keyof typeof SCENARIOS;
   /** Puts a PgBouncer on the faulty replica's side of the link. */
   readonly hasPgBouncer?: boolean | undefined;
-  readonly holdTimeout?: number | undefined;
+  /** The `holdTimeout` of `withLock`, or the `timeout` of a job. */
+  readonly timeoutMs?: number | undefined;
 }
 
 export interface Strike extends Fault {
@@ -47,7 +53,13 @@ export async function findSteps(plan: Plan): Promise<string[]> {
     return [...trial.steps];
   };
   const [first, second] = [await record(), await record()];
-  return first.filter((step) => second.includes(step));
+  const steps = first.filter((step) => second.includes(step));
+  for (const pattern of plan.scenario === 'renewal' ? [/serve/] : [WRITE, COMMIT])
+    assert(
+      steps.some((step) => pattern.test(step)),
+      `no step matches ${pattern}: ${steps}`,
+    );
+  return steps;
 }
 
 /** Strikes, and checks that the healthy replica proceeds and that every outcome is truthful. */
@@ -57,9 +69,20 @@ export async function runTrial(plan: Plan, strike: Strike): Promise<string> {
   const struckAtMs = await within(trial.struck.promise, 'the fault to fire', BOUND_MS);
   const elapsed = (): string => `${Math.round(performance.now() - struckAtMs)} ms`;
   const settled = trial.watched.promise.then(elapsed);
-  const proceeded = await Promise.race([proceed().then(elapsed), pause(BOUND_MS)]);
+  const deadline = pause(BOUND_MS);
+  const proceeded = await Promise.race([proceed().then(elapsed), deadline]);
   if (!proceeded) throw new StuckError("the healthy replica didn't proceed within three TTLs");
-  const settledAfter = await within(settled, 'the faulty call to settle', SETTLE_MS_MAX);
+  let settledAfter = await Promise.race([settled, deadline]);
+  if (!settledAfter) {
+    // A call that's still waiting to start may keep trying for as long as it's cut off.
+    assert(!trial.hasWritten, "the faulty call didn't settle within three TTLs");
+    trial.link.reconnect();
+    settledAfter = await within(
+      settled,
+      'the reconnected call to settle',
+      DEFAULT_WAIT_MS + BOUND_MS,
+    );
+  }
   return `${proceeded}, settled after ${settledAfter}: ${await trial.checkOutcomes()}`;
 }
 
@@ -70,10 +93,11 @@ class Trial implements AsyncDisposable {
   readonly struck = Promise.withResolvers<number>();
   /** Resolves when the watched call has settled. */
   readonly watched = Promise.withResolvers<void>();
+  readonly link = new Link();
   readonly #plan: Plan;
   readonly #strike: Strike | undefined;
   readonly #name = randomUUID();
-  readonly #link = new Link();
+
   readonly #events = new EventEmitter();
   readonly #writes: Write[] = [];
   readonly #stack = new AsyncDisposableStack();
@@ -84,9 +108,13 @@ class Trial implements AsyncDisposable {
     this.#strike = strike;
   }
 
+  get hasWritten(): boolean {
+    return this.steps.some((step) => WRITE.test(step));
+  }
+
   /** Opens both replicas and starts the scenario. Returns the healthy replica's part. */
   async start(): Promise<() => Promise<unknown>> {
-    const [plan, stack, link] = [this.#plan, this.#stack, this.#link];
+    const [plan, stack, link] = [this.#plan, this.#stack, this.link];
     stack.defer(() => link.close());
     let url = withPort(plan.url, await link.listen(Number(new URL(plan.url).port)));
     if (plan.hasPgBouncer) url = await addPgBouncer(stack, url, PGBOUNCER_DEFAULT_POOL_SIZE);
@@ -99,7 +127,7 @@ class Trial implements AsyncDisposable {
       name: this.#name,
       faulty,
       healthy,
-      holdTimeout: plan.holdTimeout,
+      timeoutMs: plan.timeoutMs,
       watch: (call) => this.#watch(call),
       nextRequest: () => once(this.#events, 'request'),
       write: (replica, row, call) => this.#write(replica, row, call),
@@ -131,7 +159,7 @@ class Trial implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#link.onRequest = undefined;
+    this.link.onRequest = undefined;
     await within(this.#stack.disposeAsync(), 'the replicas to close', BOUND_MS);
   }
 
@@ -139,17 +167,12 @@ class Trial implements AsyncDisposable {
     if (this.#isWatching) return await call();
     this.#isWatching = true;
     await pause(QUIET_MS);
-    this.#link.onRequest = (request) => this.#onRequest(request);
+    this.link.onRequest = (request) => this.#onRequest(request);
     return await call().finally(this.watched.resolve);
   }
 
   #onRequest(request: string): Fault | undefined {
-    // Name a step after its first three words, and skip the IDs, which differ between runs.
-    const words = request.slice(HEADER_BYTES[this.#plan.store]).match(/[a-z_]{4,}/gi) ?? [];
-    const label = words
-      .filter((word) => /[g-z]/.test(word))
-      .slice(0, 3)
-      .join(' ');
+    const label = describe(request.slice(HEADER_BYTES[this.#plan.store]));
     let step = label;
     for (let count = 2; this.steps.includes(step); count++) step = `${label} ${count}`;
     this.steps.push(step);
@@ -172,4 +195,15 @@ class Trial implements AsyncDisposable {
     this.#writes.push({ prefix, outcome });
     return running;
   }
+}
+
+/** Names a request after its first three words. It skips comments, and IDs that differ between runs. */
+function describe(request: string): string {
+  const words = request.replace(/\/\*.*?\*\//, '').match(/[a-z_]{4,}/gi) ?? [];
+  return (
+    words
+      .filter((word) => /[^a-f]/.test(word))
+      .slice(0, 3)
+      .join(' ') || 'binary request'
+  );
 }
