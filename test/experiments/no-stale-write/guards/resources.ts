@@ -39,10 +39,10 @@ export interface RunningResource {
   history(): Promise<readonly Entry[]>;
   stop(): Promise<unknown>;
   /**
-   * True if the history may miss some writes. For a cache, we only see what a reader happened to
-   * get.
+   * Only defined if the history may miss some writes. For a cache, we only see what a reader
+   * happened to get, so this waits until a reader has seen the current state.
    */
-  readonly sampled?: boolean;
+  readonly sample?: () => Promise<void>;
 }
 
 type Starter = (guarded: boolean, directory: string) => Promise<RunningResource>;
@@ -115,14 +115,14 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
     return {
       address: { guard: 'object', guarded, at: server.url },
       history: async () => {
-        const contents = new Map(server.writes.map(({ key, body }) => [key, body]));
-        const states = server.writes.filter(({ key, body }) => key === 'state' && body);
-        return states.map(({ body }) => {
-          const entry = JSON.parse(String(body)) as Entry & { readonly content?: string };
-          if (!guarded || !entry.content) return entry;
-          const kept = server.writes.find(({ key, body }) => key === entry.content && body);
-          return JSON.parse(String(kept?.body ?? contents.get(entry.content))) as Entry;
-        });
+        const bodies = server.writes
+          .filter(({ key, body }) => key === 'state' && body)
+          .map(({ body }) => JSON.parse(String(body)));
+        if (!guarded) return bodies;
+        // Entries are small enough to be stored inline. The first read's pointer has no content yet.
+        return bodies
+          .filter(({ content }) => content)
+          .map(({ content }) => JSON.parse(Buffer.from(content.base64, 'base64').toString()));
       },
       stop: () => server.close(),
     };
@@ -166,9 +166,9 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
     const varnish = await startVarnish(varnishVcl({ host: '127.0.0.1', port }));
     caches.push(varnishCache(varnish.url));
     const seen: Entry[] = [];
-    const stop = watchCache(varnish.url, seen);
+    const watcher = watchCache(varnish.url, seen);
     return {
-      sampled: true,
+      sample: watcher.sample,
       address: {
         guard: 'cache',
         guarded,
@@ -177,7 +177,7 @@ export const RESOURCES: Readonly<Record<GuardName, Starter>> = {
       },
       history: async () => seen,
       stop: async () => {
-        await stop();
+        await watcher.stop();
         await varnish.stop();
         for (const each of [control, backend, origin, service]) await each.stop();
         await guard.close();
@@ -251,20 +251,27 @@ async function startDevice(): Promise<{
 }
 
 /** Reads through the cache continuously and records each change. */
-function watchCache(url: string, seen: Entry[]): () => Promise<void> {
+function watchCache(url: string, seen: Entry[]): Record<'sample' | 'stop', () => Promise<void>> {
   let running = true;
+  let nextRead = Promise.withResolvers<void>();
   const loop = (async () => {
     while (running) {
+      const read = nextRead;
+      nextRead = Promise.withResolvers();
       const response = await fetch(`${url}/page`).catch(() => undefined);
       if (response?.ok) {
         const entry = (await response.json()) as Entry;
         if (entry.token !== '0' && entry.operation !== seen.at(-1)?.operation) seen.push(entry);
       } else await response?.arrayBuffer();
+      read.resolve();
       await pause(5);
     }
   })();
-  return async () => {
-    running = false;
-    await loop.catch(() => {});
+  return {
+    sample: () => Promise.race([nextRead.promise, loop]),
+    async stop() {
+      running = false;
+      await loop.catch(() => {});
+    },
   };
 }
