@@ -8,7 +8,16 @@ import { installFromHistory } from '../../../support/history.ts';
 import { DATABASES } from '../databases.ts';
 import type { Recorder } from '../scene.ts';
 import { runSlowCase, SLOW_CASES } from './slow-statements.ts';
-import { COMMIT, findSteps, type Plan, runTrial, type Strike, StuckError, WRITE } from './trial.ts';
+import {
+  BEGIN,
+  COMMIT,
+  findSteps,
+  type Plan,
+  runTrial,
+  type Strike,
+  StuckError,
+  WRITE,
+} from './trial.ts';
 
 /** The last commit that waited a minute for a silent commit, and forever if it was cut off. */
 const OLD_COMMIT = 'd5c01ede43c59fb40480e1ce4cf741d23f7aa934';
@@ -27,7 +36,7 @@ interface Setup extends Pick<Plan, 'orm' | 'hasPgBouncer' | 'timeoutMs'> {
   readonly control?: 'old code' | 'no timeout';
 }
 
-const atWriteOrCommit = ({ step }: Strike) => WRITE.test(step) || COMMIT.test(step);
+const atMainStep = ({ step }: Strike) => [BEGIN, WRITE, COMMIT].some((one) => one.test(step));
 const cutOffAtWrite = ({ kind, step }: Strike) => kind === 'cut off' && WRITE.test(step);
 const silencedAtCommit = ({ kind, step }: Strike) => kind === 'silenced' && COMMIT.test(step);
 
@@ -40,7 +49,7 @@ const SETUPS: Readonly<Record<string, Setup>> = {
     scenarios: ['withLock', 'withLock with a lease', 'withFence', 'renewal', 'checkpoint'],
   },
   'postgres and redis': { ...WITH_REDIS, database: 'postgres' },
-  mariadb: { ...WITH_REDIS, database: 'mariadb', sample: atWriteOrCommit },
+  mariadb: { ...WITH_REDIS, database: 'mariadb', sample: atMainStep },
   ...exception('mongodb', { database: 'mongodb' }),
   ...exception('kysely', { database: 'postgres', orm: 'Kysely' }),
   ...exception('local pgbouncer', { database: 'postgres', hasPgBouncer: true }),
@@ -67,8 +76,8 @@ function exception(name: string, setup: Omit<Setup, 'scenarios'>): Record<string
   return {
     [`${name} with a timeout`]: {
       ...base,
-      scenarios: ['withLock', 'checkpoint'],
-      sample: atWriteOrCommit,
+
+      sample: atMainStep,
       timeoutMs: 15_000,
     },
     [`${name} without a timeout`]: {

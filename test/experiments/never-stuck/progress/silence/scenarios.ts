@@ -55,8 +55,13 @@ function lock({ name, faulty, healthy, timeoutMs, watch, write }: Stage, options
   return () => run(healthy);
 }
 
-function fence({ write }: Stage, replica: Replica, leadership: Leadership): Promise<unknown> {
-  return write(replica, 'row', (insert) => replica.holdfast.withFence(leadership, insert));
+function fence(
+  { timeoutMs, write }: Stage,
+  replica: Replica,
+  leadership: Leadership,
+): Promise<unknown> {
+  const options = { waitTimeout: timeoutMs, holdTimeout: timeoutMs };
+  return write(replica, 'row', (insert) => replica.holdfast.withFence(leadership, insert, options));
 }
 
 /** The faulty replica leads for one term, and the healthy replica then writes as the next leader. */

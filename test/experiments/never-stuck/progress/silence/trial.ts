@@ -19,6 +19,8 @@ const QUIET_MS = 500;
 const HEADER_BYTES = { postgres: 5, mysql: 5, mongodb: 25 };
 const PGBOUNCER_DEFAULT_POOL_SIZE = 20;
 
+/** The guard's first request in a transaction on PostgreSQL, MariaDB, and MongoDB. */
+export const BEGIN = /^(begin|holdfast_wait_timeout|update holdfast_sessions)/;
 export const WRITE = /^insert (into )?notes/;
 export const COMMIT = /^(commit|release savepoint)/;
 
@@ -26,7 +28,7 @@ export interface Plan extends Deployment {
   readonly scenario: keyof typeof SCENARIOS;
   /** Puts a PgBouncer on the faulty replica's side of the link. */
   readonly hasPgBouncer?: boolean | undefined;
-  /** The `holdTimeout` of `withLock`, or the `timeout` of a job. */
+  /** Used as `holdTimeout`, as the `waitTimeout` of `withFence`, and as a job's `timeout`. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -54,7 +56,7 @@ export async function findSteps(plan: Plan): Promise<string[]> {
   };
   const [first, second] = [await record(), await record()];
   const steps = first.filter((step) => second.includes(step));
-  for (const pattern of plan.scenario === 'renewal' ? [/serve/] : [WRITE, COMMIT])
+  for (const pattern of plan.scenario === 'renewal' ? [/serve/] : [BEGIN, WRITE, COMMIT])
     assert(
       steps.some((step) => pattern.test(step)),
       `no step matches ${pattern}: ${steps}`,
