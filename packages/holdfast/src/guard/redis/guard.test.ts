@@ -3,6 +3,7 @@
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { markOf } from '#support/marks.ts';
 import { grantOfStep, RULE_CASES } from '#support/rule-cases.ts';
 import { installed } from '#support/servers/daemon.ts';
@@ -83,7 +84,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         await eventually(() => proxy.swallowedBytes > 0, 'the request');
         clock.advance(10_000);
       };
-      return { proxy, locks, waitInVain, guard: await guardRedis(own, { locks, clock }) };
+      return {
+        own,
+        clock,
+        proxy,
+        locks,
+        waitInVain,
+        guard: await guardRedis(own, { locks, clock }),
+      };
     }
 
     it('`withLock` gives up its lock if the token check gets no response', async () => {
@@ -95,6 +103,22 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
         waitInVain(),
       ]);
       expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
+    });
+
+    it('a queue of `withLock` calls fails after one timeout', async () => {
+      const { proxy, guard, waitInVain } = await setUp();
+      proxy.silence();
+      const call = () => guard.withLock('r', () => {}).catch(({ code }) => code);
+      const calls = Promise.all([call(), call(), call()]);
+      await waitInVain();
+      expect(await calls).toEqual(Array(3).fill('unavailable'));
+    });
+
+    it('`guardRedis` fails instead of hanging', async () => {
+      const { own, clock, proxy, waitInVain } = await setUp();
+      proxy.silence();
+      const opening = expect(guardRedis(own, { clock })).rejects;
+      await Promise.all([opening.toMatchObject({ code: 'unavailable' }), waitInVain()]);
     });
 
     it('a burst of writes fails after one timeout, and the lock is released', async () => {
@@ -109,6 +133,25 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       expect([outcomes[0], outcomes.at(-1)]).toEqual(['unknown', 'rejected']);
       expect(await locks.tryWithLock('r', () => {})).toMatchObject({ ran: true });
     });
+  });
+
+  it('sends requests again ten seconds after one was lost', async () => {
+    const clock = new ManualClock();
+    const lost = Promise.withResolvers<void>();
+    let isLosing = false;
+    const send = ([name, ...words]: RedisWord[]) =>
+      isLosing ? new Promise(() => lost.resolve()) : client.call(String(name), ...words);
+    const lossy = await guardRedis(send, { clock });
+    isLosing = true;
+    const first = expect(lossy.fence(held(1))).rejects.toThrow('no response');
+    await lost.promise;
+    isLosing = false;
+    clock.advance(10_000);
+    await first;
+    await expect(lossy.fence(held(1))).rejects.toThrow("wasn't sent");
+    await lossy.fence({ lock: 'other', token: 1 });
+    clock.advance(10_000);
+    await lossy.fence(held(1));
   });
 
   it('rejects a mistyped rule, which would otherwise let a token be reused', async () => {
@@ -480,7 +523,8 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
   });
 
   it('rejects `run` under a grant for several locks once any of them has a newer holder', async () => {
-    const late = guard.withFence(
+    const late = useHandle(
+      guard,
       { lock: ['a', 'b'], token: 5 },
       async (redis) => {
         await guard.fence({ lock: 'b', token: 9 });
