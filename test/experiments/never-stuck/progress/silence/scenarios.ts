@@ -25,7 +25,7 @@ export interface Stage {
   ): Promise<unknown>;
 }
 
-export type Callback = (tx: unknown) => PromiseLike<unknown>;
+type Callback = (tx: unknown) => PromiseLike<unknown>;
 
 /** Starts the faulty replica. Returns a function that resolves once the healthy one has proceeded. */
 type Scenario = (stage: Stage) => () => Promise<unknown>;
