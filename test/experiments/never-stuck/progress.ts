@@ -3,13 +3,23 @@
  * TTL plus two seconds, or `connect` fails and explains the fix. A case also fails if its fault
  * never fired.
  *
+ * The silence cases use the default TTL, and strike just before and just after each request of
+ * `withLock`, `withFence`, a leader's renewal, and a job's checkpoint. They either silence a
+ * replica's open connections, or cut the replica off from its database. A healthy replica must
+ * proceed within three TTLs, and every outcome must match the data. Next to them, healthy 60-second
+ * statements must commit even though no second connection is available.
+ *
  * - `--backend NAME` runs one backend's faults.
  * - `--database [NAME]` runs the mid-transaction faults on one database, or on all of them.
+ * - `--silence [SETUP]` runs the silence cases, or those whose names start with the setup, such as
+ *   `mariadb` or `slow`. With `--long`, it strikes at every step where it otherwise takes a sample.
  * - `--case TEXT` runs the cases whose names contain the text.
- * - `--background` makes clients release locks in the background.
+ * - `--background` makes clients release locks in the background, and skips the silence cases.
  *
  * For backends, the control is a waiter that relies on a notification that never arrives, so it
  * holds the lock without knowing. For databases, the control is a frozen holder without the guard.
+ * For silence, the controls are an earlier commit, which needs the Git history, and the setups that
+ * need a timeout running without one.
  */
 
 import { startRedis } from '#support/servers/redis.ts';
@@ -18,16 +28,11 @@ import type { Context, Experiment, Report } from '../../../scripts/experiment.ts
 import { BACKEND_PACKAGES, withBackend } from '../support/backends.ts';
 import { type Case, GROUPS, isStuckWithoutNotices } from './progress/cases.ts';
 import { DATABASES } from './progress/databases.ts';
-import { Scene } from './progress/scene.ts';
+import { type Recorder, Scene } from './progress/scene.ts';
+import { runSilence } from './progress/silence/run.ts';
 import { listCases, prepareCase, prepareControl } from './progress/transactions.ts';
 
 const BACKENDS = ['postgres', 'redis', 'etcd', 'directory'];
-
-interface Recorder {
-  isChosen(one: { readonly name: string }): boolean;
-  record(name: string, outcome: Promise<number | string>): Promise<void>;
-  readonly control: Record<string, boolean>;
-}
 
 export const experiment: Experiment = {
   about:
@@ -37,9 +42,12 @@ export const experiment: Experiment = {
     'redis-server': 'redis-server',
     mariadbd: 'mariadb-server',
     mongod: 'conda-forge:mongodb',
+    pgbouncer: 'pgbouncer',
+    git: 'git',
   },
   async run(context: Context): Promise<Report> {
-    const { backend, database, case: text } = context.options;
+    const { backend, database, silence, case: text } = context.options;
+    const runsAll = !backend && !database && !silence;
     const results: Record<string, number | string> = {};
     const control: Record<string, boolean> = {};
     let failures = 0;
@@ -55,15 +63,16 @@ export const experiment: Experiment = {
         context.log(`${name}: ${results[name]}`);
       },
     };
-    if (backend || !database)
+    if (backend || runsAll)
       for (const kind of typeof backend === 'string' ? [backend] : BACKENDS)
         await runBackend(context, kind, recorder);
-    if (database || !backend)
+    if (database || runsAll)
       await runDatabases(
         context,
         typeof database === 'string' ? [database] : Object.keys(DATABASES),
         recorder,
       );
+    if (silence || (runsAll && !context.options.background)) await runSilence(context, recorder);
     const broke = Object.values(control).every(Boolean);
     return {
       ok: failures === 0 && broke,
