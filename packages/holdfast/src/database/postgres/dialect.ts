@@ -20,13 +20,13 @@ import type { TokenCheck, Transaction } from '../transaction.ts';
 import { lookUp } from './clients/beside-pool.ts';
 import { ensureNotVersion3, ensureSafeDriver } from './clients/own-transaction.ts';
 import { probeClient } from './clients/probe.ts';
-import type { Server } from './connection.ts';
+import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
 import { runOutside } from './follow-exits.ts';
 import type { Driver, ResultText } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
-import { isBlockedByFollower, prepareRetry, SuccessorConnection } from './older-follower.ts';
+import { isBlockedByFollower, prepareRetry } from './older-follower.ts';
 import { checkServer, prepareDatabase, type ServerUse } from './setup.ts';
 import { postgresStore } from './store.ts';
 import { explainRejection, tokenCheckSql } from './token-check.ts';
@@ -127,7 +127,7 @@ class PostgresDialect implements Dialect, Server {
   }
 
   createConnection(transaction: Transaction): Connection {
-    return new SuccessorConnection(this, transaction);
+    return new PostgresConnection(this, transaction);
   }
 
   async checkForeignToken(tx: unknown, tokenCheck: TokenCheck): Promise<void> {

@@ -8,27 +8,9 @@ import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { OPENING_MS_MIN, type TokenCheck } from '../transaction.ts';
-import { PostgresConnection } from './connection.ts';
 import { findServerError, STATES } from './errors.ts';
 import { type Driver, evaluate } from './gate.ts';
 import { tokenCheckSql } from './token-check.ts';
-
-/**
- * One of the guard's own transactions. If an older follower is in its way, it replaces that follower
- * before it fails with `conflict`, so that the call's retry succeeds.
- */
-export class SuccessorConnection extends PostgresConnection {
-  override async transact(): Promise<unknown> {
-    try {
-      return await super.transact();
-    } catch (error) {
-      const { phase, plan } = this.transaction;
-      if (phase === 'opening' && isBlockedByFollower(error))
-        await replaceFollowers(this.driver, plan.clock, plan);
-      throw error;
-    }
-  }
-}
 
 export function isBlockedByFollower(error: unknown): boolean {
   return findServerError(error)?.state === STATES.olderFollower;
@@ -56,6 +38,10 @@ export async function prepareRetry(
 }
 
 /** Advances the grants' high-water marks at `read committed`, which replaces their older followers. */
-function replaceFollowers(driver: Driver, clock: Clock, tokenCheck: TokenCheck): Promise<unknown> {
+export function replaceFollowers(
+  driver: Driver,
+  clock: Clock,
+  tokenCheck: TokenCheck,
+): Promise<unknown> {
   return evaluate(driver, clock, tokenCheckSql({ ...tokenCheck, rule: 'fence' }, 0));
 }
