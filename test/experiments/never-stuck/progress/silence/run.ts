@@ -76,7 +76,6 @@ function exception(name: string, setup: Omit<Setup, 'scenarios'>): Record<string
   return {
     [`${name} with a timeout`]: {
       ...base,
-
       sample: atMainStep,
       timeoutMs: 15_000,
     },
