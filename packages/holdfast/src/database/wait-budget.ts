@@ -37,7 +37,7 @@ export class WaitBudget {
   readonly isDefault: boolean;
   readonly isTry: boolean;
   readonly #clock: Clock;
-  /** The time that didn't count. Deadlines are on a clock that stood still for this long. */
+  /** The time that didn't count. We subtract it from the clock, which extends every deadline at once. */
   #pausedMs = 0;
   #untilMs: number | undefined;
 

@@ -92,7 +92,7 @@ test('`lead` rejects if the backend has never accepted its login', async () => {
   await expect(election.lead(fail)).rejects.toMatchObject({ code: 'unauthenticated' });
 });
 
-test.each(['leader', 'standby'])('`lead` outlasts rejected logins as the %s', async (role) => {
+test.each(['leader', 'standby'])('`lead` survives rejected logins as the %s', async (role) => {
   const { backend, election, locks, errors, elapse } = setUp();
   if (role === 'standby') await election.campaign();
   const callback = vi.fn(untilAborted);

@@ -94,7 +94,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
       };
     }
 
-    it('`withLock` gives up its lock if the token check gets no response', async () => {
+    it('`withLock` gives up its lock if the token check times out', async () => {
       const { proxy, locks, guard, waitInVain } = await setUp();
       proxy.silence();
       const call = expect(guard.withLock('r', () => {})).rejects;

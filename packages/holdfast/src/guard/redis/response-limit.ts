@@ -1,6 +1,6 @@
 /**
  * Gives up on requests that Redis doesn't respond to. Its clients wait forever on a silent connection, and we'd keep renewing
- * the lock meanwhile. A fixed timeout is enough here, because unlike a SQL statement, a script can't block.
+ * the lock in the meantime. A fixed timeout is enough here, because unlike a SQL statement, a script can't block.
  */
 import { type Clock, setResponseTimeout } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
