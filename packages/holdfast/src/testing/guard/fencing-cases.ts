@@ -6,11 +6,13 @@ import { TOKEN_MAX } from '../../model/token.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK, type Scene } from './scene.ts';
 import type { GuardUnderTest } from './subject.ts';
 
+/** How many different delays to try, in microtasks. It's more than one write takes in memory. */
+const OFFSETS = 16;
 /**
  * Repetition limits. A slow resource runs `min` times, and a fast one runs up to `max` times within
  * `ms`.
  */
-const TAKEOVERS = { min: 4, max: 32, ms: 1_500 };
+const TAKEOVERS = { min: 4, max: 2 * OFFSETS ** 2, ms: 1_500 };
 const WRITES = { min: 6, max: 50, ms: 20 };
 
 export const FENCING_CASES: readonly Case[] = [
@@ -193,6 +195,8 @@ async function takeOver(
   await Promise.race([writing, writeMs.promise]);
   await waitForOffset(round, await writeMs.promise);
   const readTwice = async (handle: unknown) => {
+    // The token check and the first read may both have to land inside a write, so we vary them separately.
+    await waitForMicrotasks(Math.floor(round / 2 / OFFSETS));
     const first = await fixture.read(handle, 'a');
     await allowTimeFor(writing);
     return [first, await fixture.read(handle, 'a')];
@@ -208,7 +212,11 @@ async function takeOver(
  */
 async function waitForOffset(round: number, writeMs: number): Promise<void> {
   if (round % 2 === 1) await sleep(systemClock, (writeMs * (round % 5)) / 5);
-  else for (let turn = 0; turn < round / 2; turn++) await Promise.resolve();
+  else await waitForMicrotasks((round / 2) % OFFSETS);
+}
+
+async function waitForMicrotasks(count: number): Promise<void> {
+  for (let turn = 0; turn < count; turn++) await Promise.resolve();
 }
 
 async function repeat(
