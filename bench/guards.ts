@@ -77,8 +77,7 @@ const MARKS = Array.from({ length: Math.max(...AT_ONCE) }, (_, i) => `mark${i}`)
 const GRANT = { lock: 'r', token: TOKEN };
 
 export const experiment: Experiment = {
-  about:
-    'compares each guard with an unguarded write, and with a handwritten check or a bare proxy (--guard NAME)',
+  about: 'compares each guard with an unguarded write and a handwritten alternative (--guard NAME)',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const results: Record<string, number | string> = {};
