@@ -227,19 +227,18 @@ describe('withLock', () => {
     await expect(dir.read('a')).rejects.toMatchObject({ code: 'closed' });
   });
 
-  it.each([
-    [false, 'rejected'],
-    [true, 'unknown'],
-  ])(
-    '`withFence` rejects a stale token (after an earlier write: %s) with the outcome %s',
-    async (hasWritten, outcome) => {
+  it.each([false, true])(
+    '`withFence` has an unknown outcome if a write in its callback is stale (after an earlier write: %s)',
+    async (hasWritten) => {
       await using files = await open();
       const late = files.withFence({ lock: 'a', token: 1 }, async (dir) => {
         if (hasWritten) await dir.write('a', 'first');
         await files.fence({ lock: 'a', token: 2 });
-        await dir.write('a', 'late');
+        const write = dir.write('a', 'late');
+        await expect(write).rejects.toMatchObject({ outcome: 'rejected' });
+        await write;
       });
-      await expect(late).rejects.toMatchObject({ code: 'stale-token', outcome });
+      await expect(late).rejects.toMatchObject({ code: 'stale-token', outcome: 'unknown' });
     },
   );
 
