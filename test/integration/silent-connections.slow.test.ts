@@ -228,6 +228,23 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     await expect(told).rejects.toMatchObject({ code: 'unavailable' });
   });
 
+  // The router doesn't pass on the close that follows the server's last message.
+  it.concurrent.for(['pg', 'Kysely', 'MikroORM'])(
+    'with %s, an idle callback is aborted as soon as the server announces its termination',
+    async (client, { expect }) => {
+      const { orm, holdfast, lock } = await open(client);
+      const admin = openPool(server.url);
+      cleanUps.push(() => admin.end());
+      const call = holdfast.withLock(lock, async (tx, { signal }) => {
+        await orm.raw(tx, `set local application_name = '${lock}'`);
+        const terminate =
+          'select pg_terminate_backend(pid) from pg_stat_activity where application_name = $1';
+        await Promise.all([once(signal, 'abort'), admin.query(terminate, [lock])]);
+      });
+      await expect(call).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    },
+  );
+
   it.concurrent("a slow statement commits if the pool's `onConnect` hook is stuck", async () => {
     let isStuck = false;
     // Behind a full PgBouncer, a login succeeds but the hook's query has to wait.

@@ -14,6 +14,9 @@ import type { Driver, ResultText, StatementGate } from '../gate.ts';
 import { AutocommitSession } from './autocommit.ts';
 import { runOnConnection } from './pg.ts';
 
+/** The SQLSTATEs that a server sends just before it closes the connection: a termination, or the idle timeout. */
+const TERMINATED = /^(57P|25P03)/;
+
 export function kyselyDriver({
   provide,
   wrap,
@@ -110,7 +113,9 @@ function listen(
     try {
       emit.call(wire, event, ...args);
       if (event === 'notice') onNotice(args[0]);
-      if (event === 'error' || event === 'end')
+      // Don't wait for `end` after the server's last message, because `pg` already rejects every query.
+      const isLastMessage = event === 'errorMessage' && TERMINATED.test(args[0].code);
+      if (isLastMessage || event === 'error' || event === 'end')
         loseConnection(args[0] ?? new Error('the connection was closed'));
     } catch (error) {
       loseConnection(error);
