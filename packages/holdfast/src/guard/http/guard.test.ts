@@ -14,6 +14,7 @@ import express, { type ErrorRequestHandler } from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { useHandle } from '#support/guards/handle-error.ts';
 import { listening } from '#support/listening.ts';
 import { MemoryMarks } from '#support/memory-marks.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -120,7 +121,7 @@ describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
   it('tells a `guardedService` client whether its grant was accepted, and if not, why', async () => {
     await using service = await guardedService(await start(newGuard(), async () => 'done'));
     const send = (lock: string, token: number) =>
-      service.withFence({ lock, token }, async (fetch) =>
+      useHandle(service, { lock, token }, async (fetch) =>
         (await fetch('/', { method: 'PUT' })).text(),
       );
     expect(await send('r', 34)).toBe('done');
