@@ -4,15 +4,17 @@
  */
 
 import { inspect } from 'node:util';
+import { openBackend } from '../../backend/open.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import { otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { toPool } from '../../postgres/driver.ts';
 import { MOVED_TO } from '../../postgres/facts.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import type { Lookup } from '../connection-check.ts';
-import type { DialectSource } from '../database.ts';
+import type { DefaultBackend, DialectSource } from '../database.ts';
 import type { Connection, Dialect, DialectHost } from '../dialect.ts';
 import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
@@ -43,7 +45,16 @@ const POOL_SIZE = 10;
 
 export function postgresSource(driver: Driver, settings: Settings = {}): DialectSource {
   const createDialect = (host: DialectHost) => new PostgresDialect(driver, host, settings);
-  return { name: 'postgres', reveal: driver.reveal, createDialect };
+  return { name: 'postgres', defaultBackend: findDefaultBackend(driver), createDialect };
+}
+
+/** The backend only copies the pool's settings, and opens its own connections. */
+function findDefaultBackend({ reveal }: Driver): DefaultBackend | undefined {
+  if (!reveal) return undefined;
+  return {
+    properties: { name: 'postgres', allowsPermanentRecords: true },
+    open: async (options) => await openBackend(await toPool(await reveal()), options),
+  };
 }
 
 class PostgresDialect implements Dialect, Server {
