@@ -15,7 +15,6 @@ import { checkPayloadLimit } from '../jobs/values.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
-import type { HoldTimeoutOption } from '../model/timeout.ts';
 import type { TransactionContext } from './context/contract.ts';
 
 export interface RetryTransactionOption {
@@ -92,10 +91,12 @@ export interface DatabaseLockOptions<Tx> extends WithLockOptions, RetryTransacti
 
 export type DatabaseTryLockOptions<Tx> = Omit<DatabaseLockOptions<Tx>, 'waitTimeout' | 'onWait'>;
 
-export interface DatabaseWithFenceOptions
-  extends FenceOptions,
-    HoldTimeoutOption,
-    RetryTransactionOption {
+export interface DatabaseWithFenceOptions extends FenceOptions, RetryTransactionOption {
+  /**
+   * How long the callback may run. After that, its signal aborts, its transaction rolls back, and the
+   * call throws `deadline-exceeded`. You still hold the lock. By default, there's no limit.
+   */
+  readonly holdTimeout?: Duration | undefined;
   /**
    * Set this to `single-use` to let each fencing token commit only one transaction.
    * @beta
