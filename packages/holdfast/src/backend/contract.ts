@@ -159,6 +159,13 @@ export interface Properties {
    * user has accepted that risk.
    */
   readonly allowsPermanentRecords: boolean;
+  /** Explains why `allowsPermanentRecords` is false, if the reason isn't data loss. */
+  readonly permanentRecordsProblem?: string;
+  /**
+   * How many of a session's requests may wait in one lock's queue. The client keeps any others in
+   * memory until there's room. Set it if a long queue slows the backend down.
+   */
+  readonly waitersMax?: number;
   /**
    * Whether each lock request needs its own session. This applies to backends that renew and lose
    * locks individually, such as Kubernetes Leases.

@@ -8,12 +8,15 @@ import type { PgPool } from '../postgres/driver.ts';
 import type { Backend, OnRetry } from './contract.ts';
 import type { DirectoryOptions } from './directory/options.ts';
 import type { EtcdOptions } from './etcd-options.ts';
+import type { MongoTarget } from './mongodb/open.ts';
 import type { PostgresOptions } from './postgres/open.ts';
 import type { RedisTarget } from './redis/drivers/connector.ts';
 import type { RedisOptions } from './redis/open.ts';
+import type { RowOptions } from './rows/open.ts';
 
-export type BackendTarget = string | URL | PgPool | RedisTarget;
-export type BackendOptions = DirectoryOptions | EtcdOptions | PostgresOptions | RedisOptions;
+export type BackendTarget = string | URL | PgPool | RedisTarget | MongoTarget;
+export type BackendOptions =
+  DirectoryOptions | EtcdOptions | PostgresOptions | RedisOptions | RowOptions;
 
 interface BackendModule {
   open(
@@ -34,16 +37,25 @@ const BACKENDS: Readonly<Record<string, () => Promise<unknown>>> = {
   'etcd+unix': loadEtcd,
   postgres: () => import('./postgres/open.ts'),
   postgresql: () => import('./postgres/open.ts'),
+  mysql: () => import('./mysql/open.ts'),
+  mongodb: () => import('./mongodb/open.ts'),
+  'mongodb+srv': () => import('./mongodb/open.ts'),
   redis: () => import('./redis/open.ts'),
   rediss: () => import('./redis/open.ts'),
   'redis+sentinel': () => import('./redis/open.ts'),
   'rediss+sentinel': () => import('./redis/open.ts'),
 };
 
+const DATABASE_PORTS: Readonly<Record<string, string>> = {
+  3306: 'mysql',
+  5432: 'postgres',
+  27017: 'mongodb',
+};
+
 /**
  * Opens the backend for a URL such as `file:./path` (or just `./path`), `memory:`,
- * `etcd://a:2379,b:2379`, `postgres://…`, or `redis://…`. You can also pass a `pg` pool or a Redis
- * client to use the server it connects to.
+ * `etcd://a:2379,b:2379`, `postgres://…`, `mysql://…`, `mongodb://…`, or `redis://…`. You can also
+ * pass a `pg` pool, a Redis client, or a MongoDB `Db` to use the server it connects to.
  */
 export async function openBackend(
   target: BackendTarget,
@@ -62,24 +74,31 @@ export async function openBackend(
     throw invalidArgument(
       "This is an Upstash REST URL, which Holdfast can't use. Pass the database's rediss:// URL instead.",
     );
-  if (!backend) {
-    const serverUrl = scheme === 'unix' ? `etcd+${url}` : guessUrl(url);
-    const advice = serverUrl ? ` You probably want to use ${serverUrl} instead.` : '';
+  if (!backend)
     throw invalidArgument(
-      `No lock backend supports the URL ${JSON.stringify(withoutCredentials(url))}. Supported URL schemes: ${Object.keys(BACKENDS).join(', ')}.${advice}`,
+      `No lock backend supports the URL ${JSON.stringify(withoutCredentials(url))}. ${adviseUrl(scheme, url)}`,
     );
-  }
   const { open, URL_OPTIONS } = (await backend()) as BackendModule;
   // `connect` passes its tracer and a signal to every backend, so always allow those options.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
-  return await open(isPool(target) || isRedisClient(target) ? target : url, options, onRetry);
+  return await open(schemeOfClient(target) ? target : url, options, onRetry);
+}
+
+function adviseUrl(scheme: string, url: string): string {
+  if (scheme === 'mariadb') return 'Use mysql:// for MariaDB too.';
+  if (scheme === 'sqlite')
+    return "SQLite keeps its locks in a directory, so pass that directory's path. With createHoldfast, just leave out `locks`.";
+  const serverUrl = scheme === 'unix' ? `etcd+${url}` : guessUrl(url);
+  return serverUrl
+    ? `You probably want to use ${serverUrl} instead.`
+    : 'Pass a directory, or a URL that starts with postgres://, mysql://, mongodb://, redis://, or etcd://.';
 }
 
 /** Guesses which backend an address such as `localhost:6379` refers to, going by its port. */
 function guessUrl(address: string): string | undefined {
-  const [, tls = '', server, port] =
+  const [, tls = '', server, port = ''] =
     /^(?:http(s?):\/\/)?([^/:]+(?::(\d+))?)\/?$/i.exec(address) ?? [];
-  if (port === '5432') return `postgres://${server}`;
+  if (port in DATABASE_PORTS) return `${DATABASE_PORTS[port]}://${server}`;
   return server && `${port === '6379' ? 'redis' : 'etcd'}${tls}://${server}`;
 }
 
@@ -94,6 +113,7 @@ export function schemeOf(target: BackendTarget): string {
 /** Describes the target for use in messages. Throws `invalid-argument` for an invalid target. */
 export function describeTarget(target: BackendTarget): string {
   if (isRedisClient(target)) return "the client's Redis server";
+  if (isMongoDb(target)) return `the MongoDB database "${target.databaseName}"`;
   return isPool(target) ? "the pool's database" : withoutCredentials(urlOf(target));
 }
 
@@ -106,13 +126,32 @@ function isRedisClient(target: BackendTarget): target is RedisTarget {
   return typeof (duplicate ?? sendCommand) === 'function';
 }
 
+function isMongoDb(target: BackendTarget): target is MongoTarget {
+  const { databaseName, client } = Object(target);
+  return typeof databaseName === 'string' && typeof client?.startSession === 'function';
+}
+
+/** Returns `undefined` unless the target is a driver's object. */
+function schemeOfClient(target: BackendTarget): string | undefined {
+  if (isPool(target)) return 'postgres';
+  if (isRedisClient(target)) return 'redis';
+  return isMongoDb(target) ? 'mongodb' : undefined;
+}
+
 function urlOf(target: BackendTarget): string {
-  if (isPool(target)) return 'postgres:';
-  if (isRedisClient(target)) return 'redis:';
+  const scheme = schemeOfClient(target);
+  if (scheme) return `${scheme}:`;
+  const { startSession, getConnection } = Object(target);
+  if (startSession)
+    throw invalidArgument(
+      "To keep locks in MongoDB, pass a database: client.db(name), or a Mongoose connection's `db`.",
+    );
+  if (getConnection)
+    throw invalidArgument('To keep locks in MySQL, pass its mysql:// URL instead of a pool.');
   ensureNotHttpClient(target);
   const url = (target as URL)?.href ?? target;
   if (typeof url === 'string' && url !== '') return url;
   throw invalidArgument(
-    `connect expected a URL, a path, a "pg" Pool, a Redis client, or a backend, but got ${url === '' ? '""' : url}. Check for a missing setting or environment variable.`,
+    `connect expected a URL, a path, a "pg" Pool, a Redis client, a MongoDB database, or a backend, but got ${url === '' ? '""' : url}. Check for a missing setting or environment variable.`,
   );
 }

@@ -54,7 +54,7 @@ async function connectPostgres(connectionString: string): Promise<CliConnection>
 async function connectMysql(uri: string): Promise<CliConnection> {
   const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql:// URLs');
   const { chooseDriver } = await import('../../database/mysql/clients/index.ts');
-  const { openAdapter } = await import('../../database/mysql/holdfast.ts');
+  const { createAdapter, openServer } = await import('../../database/mysql/holdfast.ts');
   const pool = createPool({
     uri,
     connectionLimit: POOL_SIZE,
@@ -68,7 +68,7 @@ async function connectMysql(uri: string): Promise<CliConnection> {
         timeout: RESPONSE_MS_MAX,
       });
       if ((tables as unknown[]).length === 0) return undefined;
-      return adapterSource(await openAdapter(await chooseDriver(pool), POOL_SIZE));
+      return adapterSource(createAdapter(await openServer(await chooseDriver(pool)), POOL_SIZE));
     },
     close: () => pool.end(),
   };

@@ -2,10 +2,13 @@
  * Creates the guard's collections and indexes. Existing ones are skipped, so they don't require
  * create privileges or take a lock.
  */
+
+import type { Db } from '../../backend/mongodb/driver.ts';
+import { CODES, hasCode } from '../../backend/mongodb/errors.ts';
+import { LOCKS } from '../../backend/mongodb/properties.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { listIndexes, type NamedIndex, TABLES, tableName } from '../tables/layout.ts';
-import { type Db, MARKS, openCollection, SESSIONS } from './clients.ts';
-import { CODES, hasCode } from './errors.ts';
+import { MARKS, openCollection, SESSIONS } from './clients.ts';
 import { toFields } from './job-statements.ts';
 
 interface Index {
@@ -21,6 +24,7 @@ const IS_SET: Readonly<Record<string, unknown>> = { has_key: true, unique_hash: 
 
 const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])[] = [
   [MARKS, []],
+  [LOCKS, []],
   // This TTL index deletes the records of sessions that are no longer in use.
   [SESSIONS, [{ name: 'aliveAt_1', key: { aliveAt: 1 }, expireAfterSeconds: 3_600 }]],
   ...TABLES.map((table) => [tableName(table), listIndexes(table).map(toIndex)] as const),

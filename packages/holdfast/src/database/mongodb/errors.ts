@@ -1,19 +1,7 @@
 /** Converts MongoDB errors to `HoldfastError`. */
-import { readProperty, readText } from '../../base/thrown.ts';
+import { CODES, hasCode } from '../../backend/mongodb/errors.ts';
+import { readText } from '../../base/thrown.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
-
-export const CODES = {
-  unauthorized: 13,
-  lockTimeout: 24,
-  namespaceNotFound: 26,
-  namespaceExists: 48,
-  maxTimeExpired: 50,
-  writeConflict: 112,
-  snapshotUnavailable: 246,
-  lifetimeExceeded: 290,
-  duplicateKey: 11_000,
-  interrupted: 11_601,
-} as const;
 
 const NETWORK_ERRORS = [
   'MongoNetworkError',
@@ -28,11 +16,6 @@ const NETWORK_ERRORS = [
  * code doesn't help, because it's the same as for a conflict over a document.
  */
 const CATALOG_CONFLICT = /namespace .* is already in use|catalog changes/i;
-
-export function hasCode(error: unknown, ...codes: number[]): boolean {
-  const isFromDriver = typeof readProperty(error, 'hasErrorLabel') === 'function';
-  return isFromDriver && codes.includes(Number(readText(error, 'code')));
-}
 
 export function isConflict(error: unknown): boolean {
   return hasCode(error, CODES.lockTimeout, CODES.writeConflict, CODES.snapshotUnavailable);
@@ -83,17 +66,6 @@ export function rollbackError(cause: unknown, hasRunCallback: boolean): Holdfast
   }
   const text = `MongoDB rolled back the transaction. This happens when a newer lock holder takes over, an operation fails, the connection is lost, or idleTimeout or transactionLifetimeLimitSeconds expires. Cause: ${errorMessage(cause)}`;
   return new HoldfastError(hasRunCallback ? 'unavailable' : 'conflict', text, { cause });
-}
-
-/** Converts an error from an operation outside a transaction. */
-export function storeError(cause: unknown): HoldfastError {
-  const text = `MongoDB: ${errorMessage(cause)}`;
-  if (hasCode(cause, CODES.unauthorized))
-    return new HoldfastError('permission-denied', text, { cause });
-  if (hasCode(cause, CODES.duplicateKey)) return new HoldfastError('conflict', text, { cause });
-  const isLate =
-    hasCode(cause, CODES.maxTimeExpired) || Object(cause).name === 'MongoOperationTimeoutError';
-  return new HoldfastError(isLate ? 'deadline-exceeded' : 'unavailable', text, { cause });
 }
 
 export function versionError(library: string, problem: string): HoldfastError {

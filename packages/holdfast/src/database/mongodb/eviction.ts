@@ -11,19 +11,13 @@
  * retryable writes per session, and the driver reuses sessions. If the next transaction's snapshot
  * missed that log entry, its commit would fail with a conflict.
  */
+
+import { COMMAND_SETTINGS, type Collection, type Db } from '../../backend/mongodb/driver.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
 import { isTestBackendId } from '../../test-backend-id.ts';
-import {
-  COMMAND_SETTINGS,
-  type Collection,
-  type Db,
-  MARKS,
-  type MarkRow,
-  openCollection,
-  SESSIONS,
-} from './clients.ts';
+import { MARKS, type MarkRow, openCollection, SESSIONS } from './clients.ts';
 import { abortTransaction, type TransactionId } from './session.ts';
 
 export interface Claim {

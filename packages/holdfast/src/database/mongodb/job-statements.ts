@@ -2,6 +2,9 @@
  * Translates job statements for MongoDB. Each row is a document with its key as the `_id`, and a
  * missing field reads as `null`.
  */
+
+import type { Collection, Session } from '../../backend/mongodb/driver.ts';
+import { CODES, hasCode } from '../../backend/mongodb/errors.ts';
 import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
 import type {
   AnyRow,
@@ -12,8 +15,7 @@ import type {
 } from '../../jobs/store/statements.ts';
 import { changeCandidates } from '../tables/candidates.ts';
 import { tableName } from '../tables/layout.ts';
-import type { Collection, Session } from './clients.ts';
-import { CODES, hasCode, isUnconfirmed } from './errors.ts';
+import { isUnconfirmed } from './errors.ts';
 
 export type Document = Record<string, unknown>;
 export type TableStatement = Extract<Statement, { table: Table }>;

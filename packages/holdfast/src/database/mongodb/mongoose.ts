@@ -4,10 +4,11 @@
  * that doesn't use the session.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Session } from '../../backend/mongodb/driver.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { CallbackHooks } from '../callback-hooks.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import { MARKS, type Session } from './clients.ts';
+import { MARKS } from './clients.ts';
 import { versionError } from './errors.ts';
 import { interceptWrites } from './mongoose-writes.ts';
 import { lendSession } from './session.ts';

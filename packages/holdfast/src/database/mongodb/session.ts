@@ -1,14 +1,10 @@
 /** Everything that depends on the driver's session internals, and the startup check for them. */
+
+import { COMMAND_SETTINGS, type Db, type Session } from '../../backend/mongodb/driver.ts';
+import { CODES, hasCode } from '../../backend/mongodb/errors.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import {
-  COMMAND_SETTINGS,
-  type Db,
-  MARKS,
-  openCollection,
-  type Session,
-  TRANSACTION_SETTINGS,
-} from './clients.ts';
-import { CODES, hasCode, versionError } from './errors.ts';
+import { MARKS, openCollection, TRANSACTION_SETTINGS } from './clients.ts';
+import { versionError } from './errors.ts';
 
 /**
  * Uniquely identifies a transaction. The driver reuses session IDs, but always with a higher

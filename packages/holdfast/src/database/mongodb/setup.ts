@@ -1,6 +1,7 @@
 /** Creates the guard's collections, and rejects unsupported servers and clients. */
-import { HoldfastError } from '../../model/errors.ts';
-import { type Driver, readHello } from './clients.ts';
+
+import { checkTopology } from '../../backend/mongodb/driver.ts';
+import type { Driver } from './clients.ts';
 import { createCollections } from './collections.ts';
 import { confineWrites, probeMongoose } from './mongoose.ts';
 import { probeSessions } from './session.ts';
@@ -24,13 +25,7 @@ export async function setUp(driver: Driver): Promise<void> {
 }
 
 async function trySetUp({ db, mongoose }: Driver): Promise<void> {
-  const { setName, msg } = await readHello(db);
-  const isSharded = msg === 'isdbgrid';
-  if (!setName && !isSharded) {
-    const text =
-      'MongoDB only supports transactions in a replica set. A single member is enough: start mongod with --replSet rs0, and run rs.initiate() once.';
-    throw new HoldfastError('unsupported', text);
-  }
+  const { isSharded } = await checkTopology(db);
   await createCollections(db);
   await probeSessions(db, isSharded);
   if (!mongoose) return;

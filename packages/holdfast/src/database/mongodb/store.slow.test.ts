@@ -5,7 +5,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
 import { startMongo } from '#support/servers/mongodb.ts';
 import { eventually } from '#support/waiting.ts';
-import { CODES } from './errors.ts';
+import { CODES } from '../../backend/mongodb/errors.ts';
 import { createHoldfast } from './index.ts';
 
 test.skipIf(!installed('mongod'))(

@@ -2,19 +2,20 @@
  * The job collections on MongoDB. We access them through the driver, so Mongoose's settings,
  * plugins, and implicit sessions don't apply.
  */
+
+import {
+  COMMAND_SETTINGS,
+  type Db,
+  readHello,
+  type Session,
+} from '../../backend/mongodb/driver.ts';
+import { storeError } from '../../backend/mongodb/errors.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Run, Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
 import { tableName } from '../tables/layout.ts';
-import {
-  COMMAND_SETTINGS,
-  type Db,
-  openCollection,
-  readHello,
-  type Session,
-  TRANSACTION_SETTINGS,
-} from './clients.ts';
-import { isUnconfirmed, storeError } from './errors.ts';
+import { openCollection, TRANSACTION_SETTINGS } from './clients.ts';
+import { isUnconfirmed } from './errors.ts';
 import type { Evictor } from './eviction.ts';
 import {
   type Document,

@@ -2,9 +2,10 @@
  * Works around a bug in the driver. If it sends a command in the instant between a socket being destroyed and its `close`
  * event, it waits forever for a `drain` event. So when a server restarts, a callback can hang and keep its lock or its job.
  */
+
+import type { Db } from '../../backend/mongodb/driver.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import type { Db } from './clients.ts';
 
 const CHECK_EVERY_MS = 1_000;
 

@@ -2,7 +2,7 @@
  * Manages one MongoDB transaction. It writes the record that lets newer holders evict it, converts
  * its errors, and commits or rolls back.
  */
-import type { Db, Session } from './clients.ts';
+import type { Db, Session } from '../../backend/mongodb/driver.ts';
 import { isConflict, isRollback, isTransient, rollbackError } from './errors.ts';
 import type { Claim, Evictor } from './eviction.ts';
 import { hasLostCommand, identifyTransaction, killSession, type TransactionId } from './session.ts';

@@ -2,14 +2,16 @@
  * Locks high-water marks inside a transaction that the application started. In such a transaction,
  * plain reads may come from a snapshot, and only locking reads see the latest rows.
  */
+
+import { withDatabaseErrors } from '../../backend/mysql/errors.ts';
+import type { Query } from '../../backend/mysql/sql.ts';
+import { isRow, literal, selectValue } from '../../backend/mysql/sql.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { chooseSender } from '../orms/index.ts';
-import type { Query, Server } from './driver.ts';
-import { withDatabaseErrors } from './errors.ts';
+import type { Server } from './driver.ts';
 import { describeHolder, evictDuring, type MarkRequest, standInKey } from './eviction.ts';
 import type { Marks } from './marks.ts';
-import { isRow, literal, selectValue } from './sql.ts';
 import { deleteSql, insertSql, LEAVE_AS_IT_IS, readRows, updateSql } from './table.ts';
 import { isInTransaction, newTag } from './transaction.ts';
 

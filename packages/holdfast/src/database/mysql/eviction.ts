@@ -3,13 +3,16 @@
  * taking a randomly named lock, and writes its token and tag into every row that it locks. The new
  * holder reads that uncommitted row and kills the connection that has the tag.
  */
+
+import { findErrorNumber } from '../../backend/mysql/errors.ts';
+import type { Query } from '../../backend/mysql/sql.ts';
+import { literal } from '../../backend/mysql/sql.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { compareWithMark, fenceAccess } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
 import { FLOOR, parseFloor } from '../adapter/marks.ts';
-import type { Query, Server } from './driver.ts';
-import { findErrorNumber } from './errors.ts';
-import { literal, READ_COMMITTED, READ_UNCOMMITTED, ROLLBACK } from './sql.ts';
+import type { Server } from './driver.ts';
+import { READ_COMMITTED, READ_UNCOMMITTED, ROLLBACK } from './sql.ts';
 import { type Row, readRows } from './table.ts';
 
 /** How often to look for older holders once the grace period is over. */

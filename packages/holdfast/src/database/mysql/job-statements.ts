@@ -2,6 +2,10 @@
  * Translates job statements for MySQL. InnoDB locks every row that a write scans, so writes always
  * select their rows by primary key.
  */
+
+import { findErrorNumber } from '../../backend/mysql/errors.ts';
+import type { Query } from '../../backend/mysql/sql.ts';
+import { literalIn, select, selectValue } from '../../backend/mysql/sql.ts';
 import type { Table } from '../../jobs/store/schema.ts';
 import type { AnyRow, Statement, Where } from '../../jobs/store/statements.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -9,10 +13,8 @@ import { changeCandidates } from '../tables/candidates.ts';
 import { chooseIndex, tableName } from '../tables/layout.ts';
 import { type SqlSyntax, TableSql } from '../tables/sql.ts';
 import { parseRow, parseTime, timeLiteral } from '../tables/sql-values.ts';
-import type { Query } from './driver.ts';
-import { findErrorNumber } from './errors.ts';
 import { killSql } from './eviction.ts';
-import { literalIn, lockNameSql, select, selectValue } from './sql.ts';
+import { lockNameSql } from './sql.ts';
 import type { Transaction } from './transaction.ts';
 
 type Of<Kind> = Extract<Statement, { kind: Kind }>;

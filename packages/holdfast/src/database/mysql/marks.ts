@@ -1,8 +1,10 @@
 /** Locks and saves high-water marks inside a transaction that the guard started. */
+
+import { databaseError, isRowBusy, withDatabaseErrors } from '../../backend/mysql/errors.ts';
+import type { Query, Result } from '../../backend/mysql/sql.ts';
 import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { Query, Result, Server } from './driver.ts';
-import { databaseError, isRowBusy, withDatabaseErrors } from './errors.ts';
+import type { Server } from './driver.ts';
 import {
   describeHolder,
   EVICT_EVERY_MS,

@@ -18,7 +18,7 @@ import {
 import { eventually } from '#support/waiting.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';
-import { openAdapter } from './holdfast.ts';
+import { createAdapter, openServer } from './holdfast.ts';
 import { createHoldfast } from './index.ts';
 import { lockNameSql } from './sql.ts';
 
@@ -41,7 +41,7 @@ describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
     onTestFinished(async () => void (await orm.close()));
     const holdfast = await createHoldfast(orm.client, { poolSize: 3 });
     onTestFinished(() => holdfast.close());
-    const store = (await openAdapter(await chooseDriver(orm.client), 3)).store!;
+    const store = createAdapter(await openServer(await chooseDriver(orm.client)), 3).store!;
     const run = (statement: Statement) => store.borrow((send) => send([statement]));
     return { orm, holdfast, store, run };
   }

@@ -3,13 +3,15 @@
  * the statements for high-water marks.
  */
 
+import { databaseError } from '../../backend/mysql/errors.ts';
+import type { Query } from '../../backend/mysql/sql.ts';
+import { literal, select } from '../../backend/mysql/sql.ts';
+import { CREATE_LOCKS } from '../../backend/mysql/table.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { BACKEND_ID, FLOOR } from '../adapter/marks.ts';
 import { TABLES, tableName } from '../tables/layout.ts';
-import type { Query } from './driver.ts';
-import { databaseError } from './errors.ts';
 import { createTableSql } from './job-tables.ts';
-import { COMMIT, literal, select } from './sql.ts';
+import { COMMIT } from './sql.ts';
 
 const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, previous_mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
 /** Without `force index`, the server would scan a small table and wait for other locks' rows. */
@@ -62,6 +64,7 @@ export async function prepareTables(query: Query, unprotected: readonly string[]
  */
 async function createTables(query: Query, present: readonly string[]): Promise<void> {
   const missing = TABLES.filter((table) => !present.includes(tableName(table))).map(createTableSql);
+  if (!present.includes('holdfast_locks')) missing.unshift(CREATE_LOCKS);
   if (!present.includes('holdfast_marks')) missing.unshift(CREATE);
   try {
     for (const text of missing) await query(text);

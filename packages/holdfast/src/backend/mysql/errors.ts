@@ -3,7 +3,7 @@
  */
 import { listCauses, readProperty, readText } from '../../base/thrown.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
-import type { Query } from './driver.ts';
+import type { Query } from './sql.ts';
 
 const CODES: Readonly<Record<number, ErrorCode>> = {
   1044: 'permission-denied',
