@@ -71,6 +71,7 @@ const REAL_TIME = [
   'packages/holdfast/test/{schedules.slow,slow-and-nested-callbacks,watchdog.slow}.test.ts',
   'test/integration/cli/etcd.slow.test.ts',
   'test/integration/http-locks/handler.slow.test.ts',
+  'test/integration/one-database.slow.test.ts',
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
   'test/suites/database/frozen-holder.slow.test.ts',

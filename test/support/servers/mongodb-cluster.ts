@@ -2,13 +2,15 @@
 import { MongoClient } from 'mongodb';
 import type { Context } from '../../../scripts/experiment.ts';
 import { eventually } from '../waiting.ts';
-import { startMongo } from './mongodb.ts';
+import { type Mongo, startMongo } from './mongodb.ts';
 
 export interface MongoCluster {
   /** The connection URL for the `test` database. */
   readonly url: string;
   /** Makes the primary step down, and resolves once another member has replaced it. */
   stepDown(): Promise<void>;
+  /** Kills the primary with SIGKILL. The other members elect a new one after about ten seconds. */
+  killPrimary(): Promise<void>;
 }
 
 const MEMBERS = 3;
@@ -17,12 +19,13 @@ const ELECTION_MS_MAX = 60_000;
 export async function startMongoCluster({
   cleanup,
 }: Pick<Context, 'cleanup'>): Promise<MongoCluster> {
-  const hosts: string[] = [];
-  while (hosts.length < MEMBERS) {
+  const servers = new Map<string, Mongo>();
+  while (servers.size < MEMBERS) {
     const member = await startMongo({ isSecondary: true });
     cleanup(() => member.stop());
-    hosts.push(`127.0.0.1:${member.port}`);
+    servers.set(`127.0.0.1:${member.port}`, member);
   }
+  const hosts = [...servers.keys()];
   await using first = new MongoClient(`mongodb://${hosts[0]}/?directConnection=true`);
   const members = hosts.map((host, _id) => ({ _id, host }));
   await first.db('admin').command({ replSetInitiate: { _id: 'test', members } });
@@ -37,6 +40,7 @@ export async function startMongoCluster({
   await findPrimary();
   return {
     url,
+    killPrimary: async () => await servers.get((await findPrimary())!)!.kill(),
     async stepDown() {
       const before = await findPrimary();
       await admin.command({ replSetStepDown: 10 });

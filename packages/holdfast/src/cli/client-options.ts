@@ -6,7 +6,7 @@ import { connect, type LockClient, type LockClientOptions } from '../client/clie
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
 import { printInBackground, printMessage } from './output.ts';
-import { isDirectory, isPostgres } from './stores.ts';
+import { isDatabaseServer, isDirectory, isPostgres } from './stores.ts';
 
 /**
  * The CLI's default TTL is longer than the library's, because a heavy command can delay renewals.
@@ -47,7 +47,7 @@ export function openClient(
 ): Promise<LockClient> {
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
-    const text = `${url} isn't shared with other processes, so its locks wouldn't protect anything. Use a directory, PostgreSQL, Redis, or etcd.`;
+    const text = `${url} isn't shared with other processes, so its locks wouldn't protect anything. Use a directory, your database, Redis, or etcd.`;
     return Promise.reject(invalidArgument(text));
   }
   const waitTimeout = values.waitTimeout ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
@@ -106,9 +106,11 @@ export function openExisting(
   values: ClientValues & { readonly url: string },
   options: LockClientOptions = {},
 ): Promise<LockClient> {
-  const backend = isPostgres(values.url)
-    ? { ...options.backend, create: false, allowUnsafe: true }
-    : options.backend;
+  const backend = {
+    ...options.backend,
+    ...(isDatabaseServer(values.url) && { create: false }),
+    ...(isPostgres(values.url) && { allowUnsafe: true }),
+  };
   return openToRead(values, { ...options, backend });
 }
 

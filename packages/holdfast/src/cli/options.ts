@@ -5,7 +5,7 @@ import { parseDuration } from '../model/duration.ts';
 
 export const URL_OPTION = [
   '--url <url>',
-  'Lock backend: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, or redis://… (default: HOLDFAST_URL, or a local per-user directory)',
+  'Lock backend: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, mysql://…, mongodb://…, or redis://… (default: HOLDFAST_URL, or a local per-user directory)',
 ] as const;
 export const NAMESPACE_OPTION = [
   '--namespace <text>',

@@ -37,6 +37,15 @@ export function isPostgres(url: string): boolean {
   return /^postgres(ql)?:/i.test(url);
 }
 
+export function isMysqlOrMongo(url: string): boolean {
+  return /^(mysql|mongodb(\+srv)?):/i.test(url);
+}
+
+/** Whether the URL is for a database server, which stores its application's locks by default. */
+export function isDatabaseServer(url: string): boolean {
+  return isPostgres(url) || isMysqlOrMongo(url);
+}
+
 export function isRedis(url: string): boolean {
   return /^rediss?(\+sentinel)?:/i.test(url);
 }

@@ -1,6 +1,6 @@
 /**
- * The backend implementation shared by PostgreSQL and Redis. The locking rules run inside the
- * database, so each method is a single request.
+ * The backend implementation shared by PostgreSQL, Redis, MySQL, and MongoDB. Each method is a
+ * single call to the `Database`, which applies the locking rules.
  */
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';

@@ -1,6 +1,6 @@
 /**
- * The interface to a server (PostgreSQL or Redis) that runs the locking rules itself and notifies
- * the processes affected by each change.
+ * The interface to a server that stores locks. PostgreSQL and Redis run the locking rules themselves,
+ * and notify the processes affected by each change. For MySQL and MongoDB, `rows/` runs the rules.
  */
 import type { Clock } from '../../base/clock.ts';
 import type { BackendLocation, Properties } from '../contract.ts';
@@ -12,7 +12,7 @@ export interface Database {
   readonly clock: Clock;
   /**
    * The channel that this process receives notifications on. The name is random, so it's unique to
-   * this process. Undefined behind a connection pooler.
+   * this process. Undefined behind a connection pooler, and on servers without notifications.
    */
   readonly channel: string | undefined;
   /** Maximum polling interval when notifications aren't available. @default 250 */

@@ -4,6 +4,7 @@ import { errorMessage, HoldfastError } from '../../model/errors.ts';
 
 export const CODES = {
   unauthorized: 13,
+  authenticationFailed: 18,
   lockTimeout: 24,
   namespaceNotFound: 26,
   namespaceExists: 48,
@@ -25,6 +26,8 @@ export function storeError(cause: unknown): HoldfastError {
   const text = `MongoDB: ${errorMessage(cause)}`;
   if (hasCode(cause, CODES.unauthorized))
     return new HoldfastError('permission-denied', text, { cause });
+  if (hasCode(cause, CODES.authenticationFailed))
+    return new HoldfastError('unauthenticated', text, { cause });
   if (hasCode(cause, CODES.duplicateKey)) return new HoldfastError('conflict', text, { cause });
   const isLate =
     hasCode(cause, CODES.maxTimeExpired) || Object(cause).name === 'MongoOperationTimeoutError';

@@ -15,6 +15,7 @@ import {
   type Commit,
   DUE_MAX,
   type Key,
+  notInstalledError,
   type Range,
   type Row,
   type RowQuery,
@@ -22,9 +23,9 @@ import {
   type Snapshot,
   VERSION_LENGTH,
 } from '../rows/store.ts';
+import { isInstalled, LOCKS, PROPERTIES } from './collection.ts';
 import { COMMAND_SETTINGS, type Collection, checkTopology, type Db } from './driver.ts';
 import { CODES, hasCode, storeError } from './errors.ts';
-import { LOCKS, PROPERTIES } from './properties.ts';
 
 export interface MongoLink {
   getDb(): Db;
@@ -66,12 +67,13 @@ export class MongoRows implements RowStore {
   }
 
   async prepare(mayCreate: boolean): Promise<string | undefined> {
-    await checkTopology(this.#link.getDb()).catch(fail);
-    if (mayCreate) await this.#createDocument();
-    const found = await this.#find({ sizeBytes: SIZE }, 'majority');
-    if (!found) throw new HoldfastError('not-found', "This database doesn't store any locks.");
-    if (found.sizeBytes < LARGE_BYTES) return undefined;
-    return `The MongoDB document that stores all locks has grown to ${Math.round(found.sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
+    const db = this.#link.getDb();
+    if (!mayCreate && !(await isInstalled(db))) throw notInstalledError();
+    await checkTopology(db).catch(fail);
+    await this.#createDocument();
+    const { sizeBytes = 0 } = (await this.#find({ sizeBytes: SIZE }, 'majority')) ?? {};
+    if (sizeBytes < LARGE_BYTES) return undefined;
+    return `The MongoDB document that stores all locks has grown to ${Math.round(sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
   }
 
   async read(query: RowQuery): Promise<Snapshot> {
@@ -169,6 +171,6 @@ function toRow(text: string): Row {
 function fail(cause: unknown): never {
   if (HoldfastError.is(cause)) throw cause;
   if (!hasCode(cause, CODES.unauthorized)) throw storeError(cause);
-  const text = `To store locks in MongoDB, this user needs the readWrite role on the database.`;
+  const text = 'To store locks in MongoDB, this user needs the readWrite role on the database.';
   throw new HoldfastError('permission-denied', text, { cause });
 }

@@ -8,6 +8,7 @@ import {
   type Commit,
   DUE_MAX,
   type Key,
+  notInstalledError,
   type Range,
   type Row,
   type RowQuery,
@@ -22,9 +23,18 @@ import {
 } from './check-server.ts';
 import type { MysqlConnection } from './connection.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
-import { ALL_ROWS, decodeRow, encodeRowSql, type Query, select } from './sql.ts';
+import { ALL_ROWS, decodeRow, encodeRowSql, type Query } from './sql.ts';
 import { FAILED_CHECK, isWrittenAsDeleted, swapSql } from './swap.ts';
-import { binary, CREATE_LOCKS, DELETED, matchKey, PROPERTIES, TABLE } from './table.ts';
+import {
+  binary,
+  CREATE_LOCKS,
+  DELETED,
+  hasTable,
+  isInstalled,
+  matchKey,
+  PROPERTIES,
+  TABLE,
+} from './table.ts';
 
 /** Unlike `unix_timestamp(now(3))`, this isn't ambiguous when daylight saving time ends. */
 const NOW_MS = `timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) div 1000`;
@@ -47,13 +57,14 @@ export class MysqlRows implements RowStore {
 
   prepare(mayCreate: boolean, signal: AbortSignal): Promise<string | undefined> {
     return this.#connection.use(async (query) => {
+      if (!mayCreate && !(await isInstalled(query))) throw notInstalledError();
       const product = await identifyServer(query);
       const parts = product.isMariaDb ? '@@hostname, @@port, @@server_id' : '@@server_uuid';
       this.#serverSql = `cast(concat_ws('/', ${parts}) as binary)`;
       await ensureOnlyPrimary(query, product);
-      await prepareTable(query, mayCreate);
+      await createTable(query);
       // A short-lived process might never delete enough rows to purge them later.
-      if (mayCreate) await tryWrite(query, PURGE);
+      await tryWrite(query, PURGE);
       return await checkDurability(query);
     }, signal);
   }
@@ -80,13 +91,9 @@ export class MysqlRows implements RowStore {
   }
 }
 
-/** Skips an existing table, because even `create table if not exists` requires the create privilege. */
-async function prepareTable(query: Query, mayCreate: boolean): Promise<void> {
-  const from = `information_schema.tables where table_schema = database() and table_name = 'holdfast_locks'`;
-  const isMissing = (await select(query, { columns: { name: 'table_name' }, from })).length === 0;
-  if (isMissing && !mayCreate)
-    throw new HoldfastError('not-found', "This database doesn't store any locks.");
-  if (!isMissing) return;
+async function createTable(query: Query): Promise<void> {
+  // Even `create table if not exists` requires the create privilege.
+  if (await hasTable(query)) return;
   await query(CREATE_LOCKS).catch((error) => {
     const advice = `Holdfast couldn't create its lock table. To create it yourself, run "${CREATE_LOCKS}". Cause`;
     throw databaseError(error, advice);

@@ -21,8 +21,14 @@ export const DELETED = -1;
 export const binary = (text: string): string => literalIn('binary', text);
 export const matchKey = (key: string): string => `id = ${binary(key)}`;
 
-/** Checks whether any process has opened the lock backend. The table must exist. */
+export async function hasTable(query: Query): Promise<boolean> {
+  const from = `information_schema.tables where table_schema = database() and table_name = 'holdfast_locks'`;
+  return (await select(query, { columns: { name: 'table_name' }, from })).length > 0;
+}
+
+/** Checks whether any process has opened the lock backend. */
 export async function isInstalled(query: Query): Promise<boolean> {
+  if (!(await hasTable(query))) return false;
   const from = `${TABLE} where ${matchKey(META)} and value is not null`;
   return (await select(query, { columns: { id: 'id' }, from })).length > 0;
 }

@@ -11,7 +11,7 @@ import { CommandStores, DATABASE_OPTION } from '../jobs/stores.ts';
 import { table } from '../locks/list-locks.ts';
 import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
-import { isDirectory, isEtcd, isRedis } from '../stores.ts';
+import { isDirectory, isEtcd, isMysqlOrMongo, isRedis } from '../stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { checkEtcd } from './etcd.ts';
@@ -103,6 +103,7 @@ async function checkBackend(
     if (isEtcd(url)) findings.push(...(await checkEtcd(url)));
     // Check Redis before acquiring a lock, which would fail if Redis is out of memory.
     if (isRedis(url)) findings.push(...(await checkRedis(url, locks.backend.properties.warning)));
+    if (isMysqlOrMongo(url)) findings.push(checkStorage(locks.backend.properties.warning));
     const { latency, grant } = await measure(locks);
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));
@@ -114,6 +115,12 @@ async function checkBackend(
     findings.push(fault('locks', HoldfastError.from(error).message, advice));
   }
   return { findings };
+}
+
+/** A backend's warning has the problem in its first sentence, and advice in the rest. */
+function checkStorage(text: string | undefined): Finding {
+  const [problem, advice] = text?.split(/\. (.*)/s) ?? [];
+  return problem ? warning('storage', problem, advice!) : ok('storage', 'no problems found');
 }
 
 /** Measures latency by acquiring and releasing a throwaway lock. */

@@ -13,12 +13,12 @@ import { readWithin, type Stores } from '../../operator/stores.ts';
 import { openExisting, urlOf } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { JSON_OPTION, NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
-import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
+import { describeStore, findDatabaseUrl, isDatabaseServer } from '../stores.ts';
 import type { CommandDatabase } from './database.ts';
 
 export const DATABASE_OPTION = [
   '--database <url>',
-  "Database that stores your jobs: postgres://…, mysql://…, mongodb://…, or sqlite:PATH (default: HOLDFAST_DATABASE, DATABASE_URL, or the lock backend if it's PostgreSQL)",
+  "Database that stores your jobs: postgres://…, mysql://…, mongodb://…, or sqlite:PATH (default: HOLDFAST_DATABASE, DATABASE_URL, or the lock backend if it's a database)",
 ] as const;
 
 const WAIT_MS = 30_000;
@@ -187,6 +187,6 @@ export class CommandStores implements Stores, AsyncDisposable {
  * locks there.
  */
 function findDefaultBackend(databaseUrl: string | undefined): string | undefined {
-  if (databaseUrl !== undefined) return isPostgres(databaseUrl) ? databaseUrl : undefined;
+  if (databaseUrl !== undefined) return isDatabaseServer(databaseUrl) ? databaseUrl : undefined;
   return existsSync(urlOf({})) ? urlOf({}) : undefined;
 }

@@ -7,7 +7,7 @@ import type { Queue } from '../../backend/contract.ts';
 import type { LockClient } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type ClientValues, openExisting, urlOf } from '../client-options.ts';
-import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
+import { describeStore, findDatabaseUrl, isDatabaseServer } from '../stores.ts';
 
 type Read = (locks: LockClient) => Promise<readonly Queue[]>;
 
@@ -19,7 +19,7 @@ interface Found {
 
 /**
  * Without a URL, this searches both the default directory (where the CLI keeps locks) and the
- * application's PostgreSQL database. Throws `not-found` if the lock backend can't be found.
+ * application's database. Throws `not-found` if the lock backend can't be found.
  */
 export async function searchLocks(
   { url = process.env.HOLDFAST_URL }: ClientValues,
@@ -30,7 +30,7 @@ export async function searchLocks(
   const local = existsSync(directory) ? await readFrom(directory, read) : undefined;
   if (local && !database) return local;
   try {
-    if (!database || !isPostgres(database))
+    if (!database || !isDatabaseServer(database))
       throw new HoldfastError(
         'not-found',
         `${describeStore(database ?? directory)} doesn't store locks. Specify your lock backend with --url or HOLDFAST_URL.`,

@@ -16,7 +16,7 @@ export const command = new Command('backup')
 
   holdfast store backup locks.backup --from ./locks
 
-To restore the backup, use holdfast store restore. To back up PostgreSQL, Redis, or etcd, use their own tools.`)
+To restore the backup, use holdfast store restore. To back up a database, Redis, or etcd, use their own tools.`)
   .argument('<file>')
   .option(
     '--from <url>',

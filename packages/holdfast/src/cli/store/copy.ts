@@ -12,6 +12,7 @@ export const command = new Command('copy')
 
   holdfast store copy ./locks etcd://10.0.0.1:2379
   holdfast store copy ./locks redis://10.0.0.1
+  holdfast store copy redis://10.0.0.1 mysql://app@db/shop
   holdfast store copy --move POSTGRES_URL LOCKS_URL   # move only the locks out of PostgreSQL
 
 Stop the programs that use the source first, because the copy fails if the source changes. The destination must be empty.

@@ -3,9 +3,9 @@
  * create privileges or take a lock.
  */
 
+import { LOCKS } from '../../backend/mongodb/collection.ts';
 import type { Db } from '../../backend/mongodb/driver.ts';
 import { CODES, hasCode } from '../../backend/mongodb/errors.ts';
-import { LOCKS } from '../../backend/mongodb/properties.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { listIndexes, type NamedIndex, TABLES, tableName } from '../tables/layout.ts';
 import { MARKS, openCollection, SESSIONS } from './clients.ts';
