@@ -54,9 +54,7 @@ describe('after the lock store is deleted but the guarded data remains', () => {
         directory.withFence(shown, (dir) => dir.write('a.txt', 'new')),
       ).rejects.toMatchObject({
         code: 'backend-mismatch',
-        message: expect.stringMatching(
-          `holdfast store copy OLD NEW.*holdfast store adopt STORE ${old.backendId}`,
-        ),
+        message: expect.stringMatching(`uses \\(${old.backendId}\\).*#backend-mismatch`),
       });
     }
     // Control: without the backend ID, a higher token is accepted, whoever issued it.

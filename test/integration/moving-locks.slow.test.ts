@@ -106,7 +106,9 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
           forgotten.withLock('schema', nothing, { waitTimeout: '30s' }),
         ).rejects.toThrow();
         const isRetired = { code: 'unsupported', message: expect.stringContaining('were moved') };
-        await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isRetired);
+        await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject({
+          code: 'backend-mismatch',
+        });
         await expect(forgotten.locks.acquire('free')).rejects.toMatchObject(isRetired);
         await holdfast.withLock('schema', nothing);
       },

@@ -6,7 +6,6 @@
 import { inspect } from 'node:util';
 import { openBackend } from '../../backend/open.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import { otherBackendError } from '../../guard/marks/mark.ts';
 import type { Sweep } from '../../guard/marks/pruning.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -15,11 +14,12 @@ import { MOVED_TO } from '../../postgres/facts.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import type { Lookup } from '../connection-check.ts';
 import type { DefaultBackend, DialectSource } from '../database.ts';
-import type { Connection, Dialect, DialectHost } from '../dialect.ts';
+import type { Connection, Dialect, DialectHost, Pin } from '../dialect.ts';
+import { wrongLocksError } from '../errors.ts';
 import type { Following } from '../follow-hook.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { TokenCheck, Transaction } from '../transaction.ts';
-import { lookUp } from './clients/beside-pool.ts';
+import { evaluateUrgently, lookUp } from './clients/beside-pool.ts';
 import { ensureNotVersion3, ensureSafeDriver } from './clients/own-transaction.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
@@ -55,6 +55,12 @@ function findDefaultBackend({ reveal }: Driver): DefaultBackend | undefined {
     properties: { name: 'postgres', allowsPermanentRecords: true },
     open: async (options) => await openBackend(await toPool(await reveal()), options),
   };
+}
+
+function hasBackendSql(schema: string): string {
+  // The query doesn't escape the schema name, so we only accept letters, digits, and underscores.
+  // A backend can't be installed under any other name anyway.
+  return /^\w+$/.test(schema) ? `${versionSql(schema)} is not null` : 'false';
 }
 
 class PostgresDialect implements Dialect, Server {
@@ -112,13 +118,24 @@ class PostgresDialect implements Dialect, Server {
     await this.#locks?.locate();
     const other = await this.#evaluate(call('find_other_backend', this.#namespace, backendId));
     if (!other) return;
-    if ((await this.#readOwnBackendId()) !== other) throw otherBackendError(backendId, other);
+    if ((await this.#readOwnBackendId()) !== other) throw wrongLocksError(backendId, other);
     throw new HoldfastError(
       'backend-mismatch',
       `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${backendId} yet. ` +
         'To move the locks, stop the processes that use this database and run `holdfast store copy --move POSTGRES_URL LOCKS_URL`. ' +
         'To keep them in PostgreSQL, remove the `locks` option.',
     );
+  }
+
+  async findPin(schema = 'holdfast'): Promise<Pin | undefined> {
+    // No backend has an empty ID, so this finds the one that would keep a new backend out.
+    const other = call('find_other_backend', this.#namespace, '');
+    const expression = `pg_catalog.json_build_array(${other}, ${hasBackendSql(schema)})`;
+    const result = await evaluateUrgently(this.driver, this.verifier.clock, expression).catch(
+      (error) => Promise.reject(error instanceof AggregateError ? error.errors[0] : error),
+    );
+    const [backendId, hasBackend] = JSON.parse(result!);
+    return backendId ? { backendId, isDefault: hasBackend ? undefined : false } : undefined;
   }
 
   async hasMovedLocks(schema?: string): Promise<boolean> {
@@ -132,9 +149,7 @@ class PostgresDialect implements Dialect, Server {
   }
 
   async hasBackend(schema = 'holdfast'): Promise<boolean> {
-    // The query doesn't escape the schema name, so we only accept letters, digits, and underscores.
-    // A backend can't be installed under any other name anyway.
-    return /^\w+$/.test(schema) && Boolean(await this.#evaluate(versionSql(schema)));
+    return (await this.#evaluate(hasBackendSql(schema))) === 'true';
   }
 
   createConnection(transaction: Transaction): Connection {

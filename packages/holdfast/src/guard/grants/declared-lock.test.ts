@@ -98,7 +98,7 @@ function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
     const act = start();
     const show = (backendId: string) => act({}, { lock: 'printer', token: 5, backendId });
     await show('a');
-    await expect(show('b')).rejects.toThrow("their tokens can't be compared");
+    await expect(show('b')).rejects.toThrow('from a different lock backend');
     await show('a');
   });
 }

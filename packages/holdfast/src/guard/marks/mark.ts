@@ -157,19 +157,13 @@ export function ensureComparable(
     rejectGrant(grant, new HoldfastError('wrong-lock', text));
   }
   if (!backendId || !known.backendId || backendId === known.backendId) return;
-  rejectGrant(grant, otherBackendError(backendId, known.backendId));
+  const text = `This fencing token is from a different lock backend (${backendId}) than the one this resource uses (${known.backendId}). Use the same backend in every process. ${MISMATCH_HELP}`;
+  rejectGrant(grant, new HoldfastError('backend-mismatch', text));
 }
 
-export function otherBackendError(granted: string, known: string): HoldfastError {
-  return new HoldfastError(
-    'backend-mismatch',
-    `This fencing token is from a different lock backend (${granted}) than the one this resource has been using (${known}), so their tokens can't be compared. ` +
-      'To switch backends, stop your processes and run `holdfast store copy OLD NEW` (see docs/guides/redis-and-postgres.md). ' +
-      "If you didn't mean to switch, pass a `locks` client with the same URL or directory as your other processes. In tests, use a fresh resource for each in-memory backend. " +
-      `Only if the old backend is permanently lost, run \`holdfast store adopt STORE ${known}\` on its replacement. ` +
-      'If a client forged the stored backend ID, docs/reference/guards.md explains how to remove it.',
-  );
-}
+/** Ends each `backend-mismatch` message, so that the message itself only needs the likeliest fix. */
+export const MISMATCH_HELP =
+  'If you switched or lost a backend, see docs/production/troubleshooting.md#backend-mismatch.';
 
 function quoted(lock: string): string {
   const [kind = ''] = lock.split(' ', 1);
