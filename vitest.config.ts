@@ -61,6 +61,7 @@ const REAL_TIME = [
   'packages/holdfast/src/backend/database/notifications.test.ts',
   'packages/holdfast/src/backend/directory/{conformance,unresponsive-owner}.slow.test.ts',
   'packages/holdfast/src/backend/redis/{backend,data-loss}.test.ts',
+  'packages/holdfast/src/backend/rows/primitives.slow.test.ts',
   'packages/holdfast/src/base/node/process-lock.slow.test.ts',
   'packages/holdfast/src/database/postgres/job-speed.test.ts',
   'packages/holdfast/src/guard/cache/cache.slow.test.ts',

@@ -71,15 +71,14 @@ export class MongoRows implements RowStore {
     if (!mayCreate && !(await isInstalled(db))) throw notInstalledError();
     await checkTopology(db).catch(fail);
     await this.#createDocument();
-    const { sizeBytes = 0 } = (await this.#find({ sizeBytes: SIZE }, 'majority')) ?? {};
+    const { sizeBytes = 0 } = (await this.#find({ sizeBytes: SIZE })) ?? {};
     if (sizeBytes < LARGE_BYTES) return undefined;
     return `The MongoDB document that stores all locks has grown to ${Math.round(sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
   }
 
   async read(query: RowQuery): Promise<Snapshot> {
-    // A linearizable read makes the primary write to its log, which would be too much for polling.
-    const level = query.mustBeLatest ? 'linearizable' : 'majority';
-    const found = await this.#find(toProjection(query), level);
+    const projection = toProjection(query);
+    const found = await (query.mustBeLatest ? this.#findLatest(projection) : this.#find(projection));
     if (found) return toSnapshot(query, found);
     await this.#createDocument();
     throw new HoldfastError('unavailable', `The document in ${LOCKS} had been deleted.`);
@@ -107,9 +106,17 @@ export class MongoRows implements RowStore {
     return this.#link.getDb().collection(LOCKS, SETTINGS);
   }
 
-  #find(projection: object, level: string): Promise<Found | null> {
-    const options = { projection, readConcern: { level }, maxTimeMS: WAIT_MS_MAX };
+  #find(projection: object): Promise<Found | null> {
+    const options = { projection, readConcern: { level: 'majority' }, maxTimeMS: WAIT_MS_MAX };
     return this.#locks.findOne({ _id }, options).catch(fail);
+  }
+
+  /**
+   * Reads as part of a write, which only the real primary can get acknowledged. The `linearizable`
+   * read concern does the same, but waits up to 100 ms for the next journal flush.
+   */
+  #findLatest(projection: object): Promise<Found | null> {
+    return this.#locks.findOneAndUpdate({ _id }, { $inc: { reads: 1 } }, { projection }).catch(fail);
   }
 
   async #createDocument(): Promise<void> {

@@ -18,7 +18,7 @@ const TTL_MS = 3_000;
 /** These groups start a new epoch, so each of their cases gets its own database. */
 const ALONE = /restored|epoch/;
 /** Matches the cases whose primitives store permanent records, which MongoDB rejects. */
-const PERMANENT = /^(counter|stock|compare-and-set): |: .*(unique claim|transaction)/;
+const PERMANENT = /^(counter|stock|compare-and-set): |: .*(unique claim|transaction|a view contains)/;
 
 for (const { product, isSkipped } of listProducts()) {
   // The cases wait for sessions in real time, so they run concurrently.
