@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { statsOf } from '#support/client-stats.ts';
 import { beginEpoch, setUp, TTL_MS } from '#support/clients.ts';
 import { trackSettlement } from '../../../../../test/suites/primitives/world.ts';
-import { delay, dropRequest, onMethod } from '../../testing/verdicts.ts';
+import { delay, dropRequest, failWith, onMethod } from '../../testing/verdicts.ts';
 
 it('a client without locks stops sending requests after one TTL, and can still acquire locks later', async () => {
   const { locks, link, pass, logged } = await setUp();
@@ -38,6 +38,30 @@ it("a session that can't be opened doesn't affect the client's other sessions", 
   const { hits } = outage;
   await pass(TTL_MS);
   expect([grant.held, outage.hits]).toEqual([true, hits]);
+});
+
+it("a lock that's lost because its renewals failed reports the last renewal's error", async () => {
+  const { locks, link, pass, logged } = await setUp();
+  const { signal, session } = await locks.acquire('x');
+  link.inject(onMethod('renew', failWith('permission-denied')));
+  await pass(TTL_MS);
+  const explained = {
+    message: expect.stringMatching(/renewal in time: injected: permission-denied$/),
+    cause: { code: 'permission-denied' },
+  };
+  expect(signal.reason).toMatchObject({ code: 'lock-lost', ...explained });
+  expect(session.signal.reason).toMatchObject({ code: 'session-lost', ...explained });
+  expect(JSON.stringify(logged)).toContain('injected: permission-denied');
+});
+
+it("a lost lock doesn't blame a failed renewal if a later one was confirmed", async () => {
+  const { locks, link, pass } = await setUp();
+  const { signal } = await locks.acquire('x');
+  link.inject(onMethod('renew', failWith('permission-denied'), 1));
+  await pass(TTL_MS);
+  link.inject(onMethod('renew', dropRequest(10 * TTL_MS)));
+  await pass(TTL_MS);
+  expect(signal.reason.cause).toMatchObject({ code: 'unavailable' });
 });
 
 it('`close` ends the session even if its first request is lost', async () => {
