@@ -2,7 +2,14 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { locate } from '../../../scripts/packages.mjs';
-import { accepts, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
+import {
+  accepts,
+  COMMAND_MS_MAX,
+  type Daemon,
+  freePort,
+  freshDirectory,
+  startDaemon,
+} from './daemon.ts';
 
 export interface Etcd extends Daemon {
   /** `http://127.0.0.1:PORT` */
@@ -63,6 +70,19 @@ export function etcdUrl(...members: readonly Pick<Etcd, 'url'>[]): string {
   return `etcd://${members.map(({ url }) => new URL(url).host).join(',')}`;
 }
 
+/** Returns the version of the etcd that the tests start, such as `3.4.23`. */
+export function etcdVersion(): string {
+  const output = execFileSync(locate('etcd') ?? 'etcd', ['--version'], {
+    encoding: 'utf8',
+    timeout: COMMAND_MS_MAX,
+  });
+  return /\d\S+/.exec(output)![0];
+}
+
+export function isEtcdAtLeast(version: string): boolean {
+  return etcdVersion().localeCompare(version, 'en', { numeric: true }) >= 0;
+}
+
 /** Runs `etcdctl` against a member, and returns what it printed. Throws if the command fails. */
 export function etcdctl({ url }: Pick<Etcd, 'url'>, ...args: string[]): string {
   return execFileSync(locate('etcdctl') ?? 'etcdctl', ['--endpoints', url, ...args], {
@@ -70,6 +90,20 @@ export function etcdctl({ url }: Pick<Etcd, 'url'>, ...args: string[]): string {
     encoding: 'utf8',
     stdio: 'pipe',
     timeout: 30_000,
+  });
+}
+
+/** Calls a method of etcd's JSON API, such as `kv/put`. Keys and values are in base64. */
+export function callEtcd(
+  { url, token }: Pick<Etcd, 'url'> & { readonly token?: string },
+  method: string,
+  request: object,
+): Promise<Response> {
+  return fetch(`${url}/v3/${method}`, {
+    method: 'POST',
+    headers: token ? { authorization: token } : {},
+    body: JSON.stringify(request),
+    signal: AbortSignal.timeout(COMMAND_MS_MAX),
   });
 }
 

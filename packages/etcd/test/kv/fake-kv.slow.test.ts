@@ -6,7 +6,7 @@ import * as fc from 'fast-check';
 import { utf8 } from 'holdfast/internal';
 import { expect, test } from 'vitest';
 import { installed } from '#support/servers/daemon.ts';
-import { etcdUrl, startEtcd } from '#support/servers/etcd.ts';
+import { etcdUrl, isEtcdAtLeast, startEtcd } from '#support/servers/etcd.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { prefixRange } from '../../src/kv/range.ts';
 import type { Compare, Operation, TxnRequest } from '../../src/kv/transaction.ts';
@@ -76,11 +76,19 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   lease.map((id) => (kv: Kv) => kv.revokeLease(id)),
 );
 
+/**
+ * etcd 3.7 reports every lease as 0 in a `keysOnly` read, while older releases and the fake report
+ * the real lease. So on 3.7, we don't compare the lease of a key that came back without a value.
+ */
+const hidesLeases = installed('etcd') && isEtcdAtLeast('3.7');
+
 /** Makes responses comparable. Real etcd leaves out a token offset of 0, and uses `Buffer`s. */
 function describeOutcome(outcome: PromiseSettledResult<unknown>): unknown {
   if (outcome.status === 'rejected') return `failed: ${outcome.reason.outcome}`;
   const json = JSON.stringify(outcome.value, (name, field) => {
     if (name === 'tokenOffset') return undefined;
+    if (hidesLeases && field?.lease !== undefined && field.value?.length === 0)
+      return { ...field, lease: 0n };
     return typeof field === 'bigint' || field instanceof Uint8Array ? String(field) : field;
   });
   return JSON.parse(json);

@@ -15,7 +15,7 @@
  */
 
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Etcd, etcdUrl, startEtcdCluster } from '#support/servers/etcd.ts';
+import { type Etcd, etcdUrl, etcdVersion, startEtcdCluster } from '#support/servers/etcd.ts';
 import { NETWORK_NEEDS, Network } from '#support/servers/network.ts';
 import type { Context, Experiment, Report } from '../../../../../scripts/experiment.ts';
 import { WorkerPool } from '../../../../../test/experiments/one-holder/postgres/worker-pool.ts';
@@ -241,6 +241,7 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
     ok,
     meetsTargets: slowest <= BACK_MS_MAX,
     results: {
+      'etcd version': etcdVersion(),
       'leaders killed': rounds,
       'leaders stopped past the TTL': rounds,
       'members cut off': setup.network ? rounds : 'skipped: needs root for network namespaces',
