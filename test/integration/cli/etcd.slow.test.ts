@@ -4,7 +4,8 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { failed, type Output, openTestStore, printed, runCommand } from '#support/commands.ts';
 import { temporaryDirectory } from '#support/directory.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { startEtcd } from '#support/servers/etcd.ts';
+import { etcdVersion, startEtcd } from '#support/servers/etcd.ts';
+import { versionWarning } from '../../../packages/etcd/src/client/versions.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { runProgram } from '../../../packages/holdfast/src/cli/program.ts';
 import { tokenByClock } from '../../../packages/holdfast/src/model/new-epoch.ts';
@@ -29,12 +30,22 @@ async function openEtcd(...args: string[]) {
 }
 
 describe.skipIf(!installed('etcd', 'etcdctl'))('on etcd', () => {
-  test("doctor reports a healthy server's version and clock", async () => {
+  test("doctor reports a healthy server's clock", async () => {
     const { code, out } = await (await openEtcd()).run('doctor');
-    expect(out).toMatch(/^ok +version +etcd 3\.\d+\.\d+$/m);
     expect(out).toMatch(/^ok +clock +in sync with the server$/m);
     expect(out).not.toMatch(/^\w+ +store /m);
     expect(code).toBe(0);
+  });
+
+  test("doctor reports etcd's version, and warns if we don't recommend it", async () => {
+    const { out } = await (await openEtcd()).run('doctor', '--json');
+    const advice = versionWarning(etcdVersion());
+    expect(JSON.parse(out)).toContainEqual({
+      check: 'version',
+      state: advice ? 'warning' : 'ok',
+      text: `etcd ${etcdVersion()}`,
+      advice,
+    });
   });
 
   test('doctor explains what to do when etcd is full', async () => {

@@ -8,7 +8,14 @@ import { connect, type LockClient } from 'holdfast';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { runOnce } from '#support/schedules.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { type Etcd, etcdctl, startEtcd } from '#support/servers/etcd.ts';
+import {
+  type Etcd,
+  etcdctl,
+  etcdVersion,
+  isEtcdAtLeast,
+  startEtcd,
+} from '#support/servers/etcd.ts';
+import { readHealth } from '../client/health.ts';
 
 const NAME = 'orders/42';
 const PRIMITIVES: Readonly<Record<string, (locks: LockClient) => Promise<unknown>>> = {
@@ -72,6 +79,7 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('a restricted user', () => {
     etcd = await startEtcd({ args: ['--bcrypt-cost', '4'] });
     for (const [primitive, prefixes] of documented) addUser(primitive, prefixes);
     addUser('all orders', ['orders/']);
+    addUser('demoted', ['kept/', 'revoked/', 'fresh/']);
     addUser('root', []);
     etcdctl(etcd, 'auth', 'enable');
   });
@@ -120,6 +128,38 @@ describe.skipIf(!installed('etcd', 'etcdctl'))('a restricted user', () => {
     await lost;
     expect(String(signal.reason)).toContain('stuck since noon');
     await holder.withLock(NAME, () => {});
+  });
+
+  test('is told why it loses its other locks when its access to a held lock is revoked', async ({
+    skip,
+  }) => {
+    skip(
+      !isEtcdAtLeast('3.5.30'),
+      "older etcd doesn't check a lease's other keys (npm run newer-etcd)",
+    );
+    await using locks = await connectAs('demoted');
+    const { signal, token } = await locks.acquire('kept');
+    await locks.acquire('revoked');
+    const lost = once(signal, 'abort');
+    const revoke = ['role', 'revoke-permission', 'demoted', '--prefix', 'revoked/'];
+    etcdctl(etcd, '--user', 'root:secret', ...revoke);
+
+    await expect(locks.acquire('fresh')).rejects.toMatchObject({
+      code: 'permission-denied',
+      message: expect.stringContaining('other locks that this client holds'),
+    });
+    await lost;
+    expect(signal.reason).toMatchObject({
+      code: 'lock-lost',
+      message: expect.stringContaining('one of its permissions was revoked'),
+      cause: { code: 'permission-denied' },
+    });
+    expect((await locks.acquire('kept')).token).toBeGreaterThan(token);
+  });
+
+  test("can read etcd's version for doctor", async () => {
+    const { version } = await readHealth(`etcd://lock:secret@127.0.0.1:${etcd.port}`);
+    expect(version).toBe(etcdVersion());
   });
 
   test('notices when another etcd client deletes its key', async () => {

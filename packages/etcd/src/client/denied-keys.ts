@@ -1,10 +1,16 @@
-/** Adds a request's keys to its permission error, because etcd doesn't say which key it denied. */
+/**
+ * Explains permission errors, because etcd doesn't say which key it denied.
+ *
+ * That key may not even be in the request. Newer releases only let a user renew a lease, or attach
+ * a key to it, if the user may write every key that's already attached. All of a session's locks
+ * share one lease.
+ */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, text } from 'holdfast/internal';
 import { EPOCH_KEY } from '../kv/own-keys.ts';
 import type { TxnRequest } from '../kv/transaction.ts';
-import { flattenTxn } from '../kv/txn-contents.ts';
+import { attachesLease, flattenTxn } from '../kv/txn-contents.ts';
 
 const PREFIX = /^.*?\.holdfast\/((session|candidate)\/|[^/]+(\/[^/]+\/?)?)|^.*\/|^.*/s;
 
@@ -18,8 +24,24 @@ export function nameDeniedKeys(error: unknown, request: TxnRequest): unknown {
   const list = [...prefixes]
     .map((prefix) => `${JSON.stringify(prefix)}${prefix === epochKey ? ' (read only)' : ''}`)
     .join(', ');
-  const message = `${error.message}. The user needs access to ${list}.`;
-  return new HoldfastError(error.code, message, { outcome: error.outcome, cause: error });
+  const others = attachesLease(request)
+    ? ' It also needs access to any other locks that this client holds or is waiting for.'
+    : '';
+  return addAdvice(error, `The user needs access to ${list}.${others}`);
+}
+
+/** Explains a renewal's `permission-denied` error. Returns other errors unchanged. */
+export function explainDeniedRenewal(error: unknown): unknown {
+  if (!HoldfastError.is(error, 'permission-denied')) return error;
+  return addAdvice(
+    error,
+    'To renew a session, the user needs access to every lock that the client holds or is waiting for. Check whether one of its permissions was revoked.',
+  );
+}
+
+function addAdvice(error: HoldfastError, advice: string): HoldfastError {
+  const { code, message, outcome } = error;
+  return new HoldfastError(code, `${message}. ${advice}`, { outcome, cause: error });
 }
 
 /**

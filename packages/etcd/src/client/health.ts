@@ -4,6 +4,7 @@ import { type EtcdHealth, httpsGet } from 'holdfast/internal';
 import { Channel } from './channel.ts';
 import { authorityOf, type EtcdConfig, parseEtcdUrl } from './config.ts';
 import { readAlarms, readVersion } from './member-status.ts';
+import { versionWarning } from './versions.ts';
 
 const RESPONSE_MS_MAX = 3_000;
 
@@ -11,17 +12,27 @@ export async function readHealth(url: string): Promise<EtcdHealth> {
   const config = parseEtcdUrl(url);
   const channel = new Channel(config, systemClock);
   try {
-    const version = (await readVersion(channel)) ?? 'unknown';
-    return { version, ...(await readAlarms(channel)), clock: await readClock(config) };
+    const page = await readVersionPage(config);
+    const version = (await readVersion(channel)) ?? page?.version;
+    return {
+      version,
+      versionWarning: version && versionWarning(version),
+      ...(await readAlarms(channel)),
+      clock: page?.clock,
+    };
   } finally {
     channel.close();
   }
 }
 
 /**
- * Reads etcd's clock from the `Date` header of an HTTP response, because gRPC doesn't report it.
+ * Requests etcd's `/version` page over HTTP. Its `Date` header shows etcd's clock, which gRPC doesn't
+ * report. It also has the version, which some releases only report to root over gRPC.
  */
-async function readClock({ endpoints, tls }: EtcdConfig): Promise<EtcdHealth['clock']> {
+async function readVersionPage({
+  endpoints,
+  tls,
+}: EtcdConfig): Promise<Pick<EtcdHealth, 'version' | 'clock'> | undefined> {
   const endpoint = endpoints[0]!;
   if (endpoint.path !== undefined) return undefined;
   const address = `${tls ? 'https' : 'http'}://${authorityOf(endpoint)}`;
@@ -29,10 +40,11 @@ async function readClock({ endpoints, tls }: EtcdConfig): Promise<EtcdHealth['cl
   try {
     const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
     const page = `${address}/version`;
-    const { headers } = await (tls ? httpsGet(page, tls, signal) : fetch(page, { signal }));
-    const serverMs = Date.parse(headers.get('date') ?? '');
-    if (Number.isNaN(serverMs)) return undefined;
-    return { beforeMs, serverMs, afterMs: systemClock.wall(), precisionMs: 1_000 };
+    const response = await (tls ? httpsGet(page, tls, signal) : fetch(page, { signal }));
+    const serverMs = Date.parse(response.headers.get('date') ?? '');
+    const clock = { beforeMs, serverMs, afterMs: systemClock.wall(), precisionMs: 1_000 };
+    const { etcdserver } = (await response.json()) as { etcdserver?: string };
+    return { version: etcdserver, clock: Number.isNaN(serverMs) ? undefined : clock };
   } catch {
     return undefined;
   }

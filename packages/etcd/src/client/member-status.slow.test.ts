@@ -45,6 +45,10 @@ test.skipIf(!installed('etcd'))(
     const url = `etcd://127.0.0.1:${await withoutMaintenance(etcd.url)}`;
     await using kv = await openKv(url);
     expect(await putKey(kv, 'a')).toBe(2);
-    expect(await readHealth(url)).toMatchObject({ version: 'unknown', isFull: false });
+    expect(await readHealth(url)).toMatchObject({
+      version: undefined,
+      versionWarning: undefined,
+      isFull: false,
+    });
   },
 );

@@ -4,6 +4,7 @@ import { type Clock, HoldfastError } from 'holdfast';
 import { withOutcome } from 'holdfast/backend';
 import type { LeaseId } from '../kv/transaction.ts';
 import type { Channel } from './channel.ts';
+import { explainDeniedRenewal } from './denied-keys.ts';
 import { LEASE_KEEP_ALIVE, type LeaseResponse } from './grpc/messages.ts';
 
 interface RenewalOptions {
@@ -37,7 +38,9 @@ export async function renewLease(
     stream.cancel();
     if (HoldfastError.is(error, 'unauthenticated')) channel.forgetLogin();
     channel.failOver(connection);
-    throw HoldfastError.is(error, 'unavailable') ? withOutcome(error, 'unknown') : error;
+    throw HoldfastError.is(error, 'unavailable')
+      ? withOutcome(error, 'unknown')
+      : explainDeniedRenewal(error);
   } finally {
     cancelTimeout();
   }

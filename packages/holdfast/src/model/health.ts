@@ -11,7 +11,10 @@ export interface ClockReading {
 
 /** What `readHealth` in `@holdfast/etcd` reports. */
 export interface EtcdHealth {
-  readonly version: string;
+  /** This is `undefined` if etcd didn't report its version. */
+  readonly version: string | undefined;
+  /** Why this version shouldn't be used in production, and what to upgrade to. */
+  readonly versionWarning: string | undefined;
   readonly isCorrupt: boolean;
   readonly isFull: boolean;
   /** This is `undefined` if etcd didn't report its time. */
