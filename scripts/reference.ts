@@ -20,6 +20,8 @@ const STABLE: Readonly<Record<string, string>> = {
   './nestjs': 'A module and decorators for NestJS',
   './metrics': 'Prometheus metrics',
   './opentelemetry': 'OpenTelemetry tracing',
+  '@holdfast/etcd':
+    'The etcd lock backend, in a separate package. You only import it if you bundle your application',
 };
 
 const EXPERIMENTAL: Readonly<Record<string, string>> = {

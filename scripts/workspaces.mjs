@@ -26,6 +26,4 @@ export const PUBLISHED = [LIBRARY, ...OPTIONAL];
 
 export const ENTRY_POINTS = PUBLISHED.flatMap(({ entryPoints }) => entryPoints);
 /** The public entry points. The rest are only for imports between our packages. */
-export const PUBLIC_ENTRY_POINTS = [...LIBRARY.entryPoints, ...BYZANTINE.entryPoints].filter(
-  ({ name }) => !name.endsWith('/internal'),
-);
+export const PUBLIC_ENTRY_POINTS = ENTRY_POINTS.filter(({ name }) => !name.endsWith('/internal'));

@@ -10,17 +10,17 @@ export interface EtcdOptions {
   readonly clock?: Clock | undefined;
   /** @internal */
   readonly random?: Random | undefined;
-  /** Cancels opening the backend. @beta */
+  /** Cancels opening the backend. */
   readonly signal?: AbortSignal | undefined;
-  /** The CA, client certificate, and key. If set, all connections use TLS. @beta */
+  /** The CA, client certificate, and key. If set, all connections use TLS. */
   readonly tls?: TlsOptions | undefined;
-  /** @beta */
+  /** The user to log in as, if the URL doesn't have one. */
   readonly user?: string | undefined;
-  /** @beta */
+  /** The password for `user`. */
   readonly password?: string | undefined;
-  /** How long to wait for one cluster member before trying the next. @beta @default 2,000 */
+  /** How long to wait for one cluster member before trying the next. @default 2,000 */
   readonly attemptTimeout?: Duration | undefined;
-  /** The timeout for an entire call, across all attempts. @beta @default 8,000 */
+  /** The timeout for an entire call, across all attempts. @default 8,000 */
   readonly callTimeout?: Duration | undefined;
   /**
    * Attaches the active span's context to requests. A batch uses its first request's context.
@@ -29,19 +29,17 @@ export interface EtcdOptions {
   readonly tracer?: Tracer | undefined;
   /**
    * Called if the cluster runs an etcd version with known bugs, or is about to run out of space.
-   * @beta
    * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
    */
   readonly onWarning?: ((message: string) => void) | undefined;
   /**
    * Maximum total size of undelivered events across all watches, in bytes. Above this limit,
    * a watch whose reader is behind drops its events and reads the current keys instead.
-   * @beta
    * @default 32 MiB
    */
   readonly watchBytesMax?: number | undefined;
-  /** The server's limit on operations per transaction. @beta @default 128 */
+  /** The server's limit on operations per transaction. @default 128 */
   readonly operationsMax?: number | undefined;
-  /** The server's limit on request size, in bytes. @beta @default 1.5 MiB */
+  /** The server's limit on request size, in bytes. @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
 }

@@ -4,10 +4,13 @@ import { escapeControls } from '../base/text.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
-type LogFields = Readonly<Record<string, unknown>>;
 
 /** A log function: `(level, message, fields) => …`. */
-export type Log = (level: LogLevel, message: string, fields: LogFields) => void;
+export type Log = (
+  level: LogLevel,
+  message: string,
+  fields: Readonly<Record<string, unknown>>,
+) => void;
 
 /** A logger such as pino, with a method for each level that takes the fields before the message. */
 export type LevelLogger = Readonly<
