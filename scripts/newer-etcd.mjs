@@ -30,8 +30,10 @@ try {
 // The tests find etcd with `locate` too, so this is the version that they use.
 const [version] = /\d\S+/.exec(run(locate('etcd'), ['--version']));
 console.log(`Testing with etcd ${version}.`);
+// Run one file at a time. Most of these files start their own etcd and hold short leases in real
+// time, so running them together can starve them of CPU time until their leases expire.
 process.exitCode =
-  (await runNode(['scripts/test.mjs', 'etcd'])) ||
+  (await runNode(['scripts/test.mjs', 'etcd', '--no-file-parallelism'])) ||
   (await runNode(['scripts/run.mjs', 'prove', 'etcd-faults']));
 console.log(`\nFinished with etcd ${version} (exit code ${process.exitCode}).`);
 
