@@ -40,6 +40,7 @@ export const experiment: Experiment = {
   needs: {
     postgres: 'postgresql',
     mariadbd: 'mariadb-server',
+    mongod: 'conda-forge:mongodb',
     'redis-server': 'redis-server',
     cc: 'g++',
   },
@@ -49,6 +50,7 @@ export const experiment: Experiment = {
     const results: Figures = {
       pg: readVersion('pg'),
       mysql2: readVersion('mysql2'),
+      mongodb: readVersion('mongodb'),
       ioredis: readVersion('ioredis'),
       redlock: readVersion('redlock5'),
     };

@@ -1,7 +1,9 @@
 /** Starts the servers that calls.ts uses, creates their tables, and puts each behind a proxy. */
 import { Redis } from 'ioredis';
+import { MongoClient } from 'mongodb';
 import mysql from 'mysql2/promise';
 import pg from 'pg';
+import { startMongo } from '#support/servers/mongodb.ts';
 import { startMysql } from '#support/servers/mysql.ts';
 import { startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
@@ -31,6 +33,7 @@ export const SERVERS = {
     prepare: preparePostgres,
   },
   MariaDB: { command: 'mariadbd', start: startMysql, prepare: prepareMysql },
+  MongoDB: { command: 'mongod', start: () => startMongo(), prepare: prepareMongo },
   Redis: { command: 'redis-server', start: startRedis, prepare: prepareRedis },
 };
 
@@ -57,8 +60,17 @@ async function prepareMysql(url: string, { cleanup }: Network): Promise<Server> 
   const client = await mysql.createConnection(url);
   cleanup(() => client.end());
   await client.query('create table counter (name varchar(64) primary key, n int not null)');
+  await client.query('create database own_locks');
+  await client.query('create table own_locks.counter like counter');
   const [rows] = await client.query<mysql.RowDataPacket[]>('select version() as version');
   return { url, version: rows[0]!.version, ping: () => client.ping() };
+}
+
+async function prepareMongo(url: string, { cleanup }: Network): Promise<Server> {
+  const client = new MongoClient(url);
+  cleanup(() => client.close());
+  const { version } = await client.db().command({ buildInfo: 1 });
+  return { url, version, ping: () => client.db().command({ ping: 1 }) };
 }
 
 async function prepareRedis(url: string, { cleanup }: Network): Promise<Server> {

@@ -17,7 +17,7 @@ const CREATE = /tx\.query\('create table[^']*'\)/;
 const INSERT =
   /tx\.query\("insert into activity \(kind, value\) values \(('\w+'), \$1\)", \[([\w.]+)\]\)/g;
 
-/** Each creates `holdfast`, and defines `record` and `pool.end` for the rest of the program. */
+/** Each creates `holdfast`, and defines `record` for the rest of the program. */
 const HEADERS: Readonly<Record<Store, string>> = {
   mysql: `
 import { createHoldfast } from 'holdfast/mysql';
@@ -33,7 +33,6 @@ import { createHoldfast } from 'holdfast/mongodb';
 import { MongoClient } from 'mongodb';
 
 const client = new MongoClient(process.env.DATABASE_URL);
-const pool = { end: () => client.close() };
 const activity = await client.db().createCollection('activity');
 const holdfast = await createHoldfast(client.db());
 const record = (session, kind, value) => activity.insertOne({ kind, value: String(value) }, { session });

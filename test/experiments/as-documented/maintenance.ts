@@ -11,6 +11,8 @@
  * Finally, the replicas get SIGTERM one after the other. Each must exit with 0, and the second must
  * carry on alone in between.
  *
+ * The README's program also runs on MariaDB, MySQL, and MongoDB. They have no standby to fail over to.
+ *
  * The other getting-started programs exit as soon as they're done, so `prove tutorials` covers them.
  *
  * The control is the README's program on rc.4, which must crash. It needs the Git history.
@@ -36,7 +38,7 @@ import {
   readControl,
   readPrograms,
 } from './maintenance/programs.ts';
-import { startPostgresPair, startRedisPair } from './maintenance/servers.ts';
+import { isProduct, startOther, startPostgresPair, startRedisPair } from './maintenance/servers.ts';
 
 const RECOVERY = { pauseMsMax: 3 * TTL_MS_DEFAULT, steadyMs: TTL_MS_DEFAULT };
 /** It's generous because all the programs start at once. */
@@ -47,6 +49,8 @@ const LOG_MAX = { lines: 40, bytes: 16_000 };
 
 interface Fault {
   readonly name: string;
+  /** The programs on these servers sit this fault out. */
+  readonly skips?: readonly Program['faulted'][];
   /** Resolves when the fault has ended. */
   inject(servers: Servers, replicas: readonly Replica[]): unknown;
 }
@@ -56,10 +60,13 @@ const FAULTS: readonly Fault[] = [
   { name: '30 s restart', inject: (servers) => restart(servers, 30_000) },
   {
     name: 'failover',
+    skips: ['MariaDB', 'MySQL', 'MongoDB'],
     inject: ({ postgres, redis }) => Promise.all([postgres.failOver(), redis.failOver()]),
   },
   {
     name: 'silence',
+    // MongoDB's driver only notices a silent connection after its own timeouts.
+    skips: ['MongoDB'],
     // We silence every open connection, because a single one might never be used again.
     inject(_servers, replicas) {
       for (const { endpoint } of replicas) endpoint?.silence();
@@ -67,6 +74,7 @@ const FAULTS: readonly Fault[] = [
   },
   {
     name: 'hung connect',
+    skips: ['MongoDB'],
     // Closing the open connections forces a new one. A replica that's only waiting for a lock in
     // Redis doesn't use PostgreSQL, so its attempt hangs later, when it takes over.
     inject(_servers, replicas) {
@@ -81,13 +89,22 @@ const FAULTS: readonly Fault[] = [
 
 export const experiment: Experiment = {
   about: 'the long-running programs in the docs survive restarts, failovers, and dead connections',
-  needs: { postgres: 'postgresql', psql: 'postgresql', 'redis-server': 'redis-server', git: 'git' },
+  needs: {
+    postgres: 'postgresql',
+    psql: 'postgresql',
+    'redis-server': 'redis-server',
+    mariadbd: 'mariadb-server',
+    mongod: 'conda-forge:mongodb',
+    git: 'git',
+  },
   async run(context) {
     const { servers, trials, control } = await setUp(context);
     const all = [...trials, control];
     await Promise.all(all.map((trial) => trial.start()));
-    for (const { name, inject } of FAULTS) {
-      const affected = all.filter(({ deployment }) => deployment.program.faulted);
+    for (const { name, skips = [], inject } of FAULTS) {
+      const affected = all.filter(
+        ({ deployment: { program } }) => program.faulted && !skips.includes(program.faulted),
+      );
       const replicas = affected.flatMap(({ deployment }) => deployment.replicas);
       await inject(servers, replicas);
       await Promise.all(affected.map((trial) => trial.recoverFrom(name)));
@@ -103,8 +120,8 @@ export const experiment: Experiment = {
   },
 };
 
-function restart({ postgres, redis }: Servers, downMs: number): Promise<unknown> {
-  return Promise.all([postgres.restart(downMs), redis.restart(downMs)]);
+function restart({ postgres, redis, others }: Servers, downMs: number): Promise<unknown> {
+  return Promise.all([postgres, redis, ...others].map((server) => server.restart(downMs)));
 }
 
 async function setUp(context: Context) {
@@ -114,12 +131,18 @@ async function setUp(context: Context) {
   const startServers = async (): Promise<Servers> => ({
     postgres: await startPostgresPair(context),
     redis: await startRedisPair(context),
+    others: [],
   });
   const [faulted, steady] = [await startServers(), await startServers()];
   const begin = async (program: Program, project: string): Promise<Trial> => {
     if (program.note) context.log(`${program.name}: ${program.note}`);
     if (!program.faulted) context.log(`${program.name}: has no server, so it only gets SIGTERM`);
+    const database = isProduct(program.faulted)
+      ? await startOther(context, program.faulted)
+      : undefined;
+    if (database) faulted.others.push(database);
     const servers = {
+      database,
       postgres: (program.faulted === 'postgres' ? faulted : steady).postgres,
       redis: (program.faulted === 'redis' ? faulted : steady).redis,
     };

@@ -22,7 +22,6 @@
  * need a timeout running without one.
  */
 
-import { startRedis } from '#support/servers/redis.ts';
 import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { BACKEND_PACKAGES, withBackend } from '../support/backends.ts';
@@ -32,7 +31,7 @@ import { type Recorder, Scene } from './progress/scene.ts';
 import { runSilence } from './progress/silence/run.ts';
 import { listCases, prepareCase, prepareControl } from './progress/transactions.ts';
 
-const BACKENDS = ['postgres', 'redis', 'etcd', 'directory'];
+const BACKENDS = ['postgres', 'redis', 'etcd', 'directory', 'mariadb', 'mysql', 'mongodb'];
 
 export const experiment: Experiment = {
   about:
@@ -110,12 +109,10 @@ async function runDatabases(
 ): Promise<void> {
   if (!kinds.every((kind) => kind in DATABASES))
     throw new Error(`--database takes one of ${Object.keys(DATABASES).join(', ')}`);
-  const redis = await startRedis();
-  context.cleanup(() => redis.stop());
   const runs: (() => Promise<void>)[] = [];
   for (const kind of kinds) {
     const database = await DATABASES[kind]!(context);
-    const setup = { context, database, locks: kind === 'postgres' ? undefined : redis.url };
+    const setup = { context, database };
     for (const one of listCases(database).filter(isChosen)) {
       const run = await prepareCase(setup, one);
       runs.push(() => record(`${kind}: ${one.name}`, run()));

@@ -10,11 +10,15 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { STORE_PACKAGES } from '#support/stores/index.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { type RunningBackend, withBackend } from '../support/backends.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
 import { type Details, openSharedBackend, type TaskRun, Worker } from './interleavings/worker.ts';
 
 /** If a holder makes no progress for this long, we assume that the paused one is blocking it. */
 const BLOCKED_MS = 250;
+
+/** The locks are in a directory. These forms run again with their locks in the same kind of database as their data. */
+const DATABASE_BACKENDS = { mariadb: 'mysql', mysql: 'mysql', mongodb: 'mongodb' };
 
 interface Stage {
   readonly locks: LockClient;
@@ -47,41 +51,54 @@ export const experiment: Experiment = {
   needs: {
     ...STORE_PACKAGES,
     initdb: 'postgresql',
+    mariadbd: 'mariadb-server',
     'redis-server': 'redis-server',
     weed: 'conda-forge:seaweedfs',
   },
   async run(context) {
-    const forms = Object.entries(FORMS).filter(
-      ([name]) => (context.options.guard ?? name) === name,
-    );
-    if (forms.length === 0) throw new Error(`--guard is one of ${Object.keys(FORMS).join(', ')}`);
-    const backendUrl = await openSharedBackend(context);
-    await using locks = await connect(backendUrl);
-    const program = new URL('./interleavings/holder.ts', import.meta.url).href;
-    const workers = await Worker.startAll(context, program, backendUrl, 'old', 'successor');
-    const addresses = forms.map(([, form]) => form.start(context));
-    const started = Promise.allSettled(addresses);
-    const report = { ok: true, results: {}, control: {} };
-    try {
-      for (const [i, [form, { canBlock }]] of forms.entries()) {
-        const address = await addresses[i]!;
-        await Promise.all(Object.values(workers).map((one) => one.run('open', { form, address })));
-        const { ok, results, control } = await proveForm(context, form, {
-          locks,
-          ...workers,
-          canBlock,
-        });
-        report.ok &&= ok;
-        Object.assign(report.results, results);
-        Object.assign(report.control, control);
-      }
-    } finally {
-      // Wait for every server to finish starting, because cleanup can't stop it before then.
-      await started;
+    const { guard } = context.options;
+    const names = Object.keys(FORMS).filter((name) => (guard ?? name) === name);
+    if (names.length === 0) throw new Error(`--guard is one of ${Object.keys(FORMS).join(', ')}`);
+    const proofs = await proveForms(context, names, { url: await openSharedBackend(context) });
+    for (const [backend, form] of Object.entries(DATABASE_BACKENDS)) {
+      if (!names.includes(form)) continue;
+      const prove = ({ url }: RunningBackend, own: Context) =>
+        proveForms(own, [form], { url, suffix: ` with locks in ${backend}` });
+      proofs.push(...(await withBackend(context, backend, prove)));
     }
-    return report;
+    return {
+      ok: proofs.every(({ ok }) => ok),
+      results: Object.assign({}, ...proofs.map(({ results }) => results)),
+      control: Object.assign({}, ...proofs.map(({ control }) => control)),
+    };
   },
 };
+
+/** `url` is the lock backend, and `suffix` follows each form's name in the report. */
+async function proveForms(
+  context: Context,
+  names: readonly string[],
+  { url, suffix = '' }: { readonly url: string; readonly suffix?: string },
+) {
+  await using locks = await connect(url);
+  const program = new URL('./interleavings/holder.ts', import.meta.url).href;
+  const workers = await Worker.startAll(context, program, url, 'old', 'successor');
+  const addresses = names.map((name) => FORMS[name]!.start(context));
+  const started = Promise.allSettled(addresses);
+  try {
+    const proofs = [];
+    for (const [i, form] of names.entries()) {
+      const address = await addresses[i]!;
+      await Promise.all(Object.values(workers).map((one) => one.run('open', { form, address })));
+      const stage = { locks, ...workers, canBlock: FORMS[form]!.canBlock };
+      proofs.push(await proveForm(context, form + suffix, stage));
+    }
+    return proofs;
+  } finally {
+    // Wait for every server to finish starting, because cleanup can't stop it before then.
+    await started;
+  }
+}
 
 async function proveForm(context: Context, form: string, stage: Stage) {
   const steps = await findSteps(stage);

@@ -11,7 +11,7 @@
  * - `--background` makes clients release locks in the background.
  *
  * Without `--backend` or `--bank`, the bank is PostgreSQL, followed by MySQL and MongoDB with locks
- * in Redis. A short run injects each fault once. A long run lasts five minutes per backend, unless
+ * in the same kind of database, and a MongoDB cluster with locks in Redis. A short run injects each fault once. A long run lasts five minutes per backend, unless
  * you pass `--seconds`.
  *
  * Control: the same processes and locks without the guard, so a paused holder overwrites newer
@@ -36,6 +36,12 @@ import { Fleet } from './chaos/fleet.ts';
 
 const BANKS = ['postgres', 'mysql', 'mongodb', 'mongodb-cluster'] as const;
 type BankName = (typeof BANKS)[number];
+const OTHER_RUNS: readonly (readonly [backend: string, bank: BankName])[] = [
+  ['mariadb', 'mysql'],
+  ['mysql', 'mysql'],
+  ['mongodb', 'mongodb'],
+  ['redis', 'mongodb-cluster'],
+];
 /**
  * MongoDB's primary steps down this many times in a row, so that it's likely to interrupt an open
  * transaction.
@@ -50,7 +56,7 @@ const CONTROL_PAUSES_MAX = 3;
 
 export const experiment: Experiment = {
   about: "bank transfers don't lose money during pauses, crashes, deployments, and failovers",
-  needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
+  needs: { ...BACKEND_PACKAGES, ...REDIS_PACKAGES, ...STORE_PACKAGES, mariadbd: 'mariadb-server' },
   async run(context) {
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
@@ -80,9 +86,7 @@ function chooseRuns(context: Context): (readonly [backend: string, bank: BankNam
   const store = BANKS.find((name) => name === (bank ?? 'postgres'));
   if (!store) throw new Error(`--bank is one of ${BANKS.join(', ')}`);
   const runs = chooseBackends(context, ['redis', 'valkey']).map((name) => [name, store] as const);
-  return bank || backend
-    ? runs
-    : [...runs, ...BANKS.slice(1).map((name) => ['redis', name] as const)];
+  return bank || backend ? runs : [...runs, ...OTHER_RUNS];
 }
 
 async function startBank(

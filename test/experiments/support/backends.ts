@@ -3,6 +3,7 @@ import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Etcd, startEtcdCluster } from '#support/servers/etcd.ts';
+import { type Product, startLockDatabase } from '#support/servers/lock-databases.ts';
 import {
   type Postgres,
   startPgBouncer,
@@ -39,6 +40,9 @@ const DURABLE_BACKENDS: BackendStarters = {
 const BACKENDS: BackendStarters = {
   ...DURABLE_BACKENDS,
   redis: (context) => startRedisPrimary(context, 'redis'),
+  mariadb: (context) => startDatabase(context, 'MariaDB'),
+  mysql: (context) => startDatabase(context, 'MySQL'),
+  mongodb: (context) => startDatabase(context, 'MongoDB'),
   valkey: (context) => startRedisPrimary(context, 'valkey'),
   async 'redis-cluster'({ cleanup }) {
     const { url, stop } = await startRedisCluster();
@@ -146,6 +150,13 @@ async function startPooler(context: Context): Promise<RunningBackend> {
   const pooler = await startPgBouncer({ port: Number(new URL(primary.url).port) }, { poolSize: 4 });
   context.cleanup(() => pooler.stop());
   return { ...primary, url: pooler.url };
+}
+
+async function startDatabase({ cleanup }: Context, product: Product): Promise<RunningBackend> {
+  const database = await startLockDatabase(product);
+  cleanup(() => database.stop());
+  const faults = { 'backend restart': () => database.restart() };
+  return { url: await database.createDatabase(), faults };
 }
 
 async function startRedisPrimary(

@@ -5,9 +5,10 @@ import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
+import type { Product } from '#support/servers/lock-databases.ts';
 import type { TcpProxy } from '#support/servers/proxy.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
-import type { Server } from './servers.ts';
+import type { OtherDatabase, Server } from './servers.ts';
 
 /** Reads a number that goes up whenever the program gets something done. */
 export type Counter = (deployment: Deployment) => number | Promise<number>;
@@ -17,7 +18,7 @@ export interface Program {
   /** How this run differs from the printed code. */
   readonly note?: string;
   /** The server that the faults hit. It's undefined if the program only uses a directory. */
-  readonly faulted: keyof Servers | undefined;
+  readonly faulted: 'postgres' | 'redis' | Product | undefined;
   readonly files: Readonly<Record<string, string>>;
   /** The arguments for Node.js. */
   readonly args: readonly string[];
@@ -31,6 +32,13 @@ export interface Program {
 export interface Servers {
   readonly postgres: Server;
   readonly redis: Server;
+  readonly others: OtherDatabase[];
+}
+
+/** The servers that one program uses. */
+interface OwnServers extends Omit<Servers, 'others'> {
+  /** If set, the program uses this instead of PostgreSQL. */
+  readonly database: OtherDatabase | undefined;
 }
 
 export interface Replica {
@@ -49,6 +57,8 @@ export interface Deployment {
   readonly program: Program;
   readonly folder: string;
   readonly database: pg.Pool;
+  /** The URL of the program's database, if that isn't PostgreSQL. */
+  readonly otherUrl: string | undefined;
   readonly replicas: readonly Replica[];
 }
 
@@ -58,7 +68,7 @@ const POLL_MS = 500;
 export async function deploy(
   context: Context,
   program: Program,
-  { project, servers }: { readonly project: string; readonly servers: Servers },
+  { project, servers }: { readonly project: string; readonly servers: OwnServers },
 ): Promise<Deployment> {
   const folder = mkdtempSync(join(project, 'app'));
   const files = { ...program.files, 'package.json': '{ "type": "module" }' };
@@ -66,7 +76,8 @@ export async function deploy(
   const database = await createDatabase(context, servers.postgres, basename(folder));
   if (program.tables) await database.query(program.tables);
   const start = (name: string) => startReplica(context, program, { folder, servers, name });
-  return { program, folder, database, replicas: [await start('first'), await start('second')] };
+  const replicas = [await start('first'), await start('second')];
+  return { program, folder, database, otherUrl: servers.database?.url, replicas };
 }
 
 async function createDatabase(context: Context, server: Server, name: string): Promise<pg.Pool> {
@@ -86,15 +97,17 @@ function postgresUrl({ port }: TcpProxy, database: string): string {
 async function startReplica(
   context: Context,
   program: Program,
-  { folder, servers, name }: { folder: string; servers: Servers; name: string },
+  { folder, servers, name }: { folder: string; servers: OwnServers; name: string },
 ): Promise<Replica> {
   const endpoints = {
-    postgres: await servers.postgres.openEndpoint(),
+    database: await (servers.database ?? servers.postgres).openEndpoint(),
     redis: await servers.redis.openEndpoint(),
   };
   const socketPath = join(folder, `${name}.sock`);
   const env = {
-    DATABASE_URL: postgresUrl(endpoints.postgres, basename(folder)),
+    DATABASE_URL:
+      servers.database?.url.replace(/:\d+\//, `:${endpoints.database.port}/`) ??
+      postgresUrl(endpoints.database, basename(folder)),
     REDIS_URL: `redis://127.0.0.1:${endpoints.redis.port}?backendId=shop-dev`,
     PORT: socketPath,
   };
@@ -104,7 +117,7 @@ async function startReplica(
   for (const input of [child.stdout, child.stderr])
     createInterface({ input }).on('line', (line) => lines.push(line));
   return {
-    endpoint: program.faulted && endpoints[program.faulted],
+    endpoint: program.faulted && endpoints[program.faulted === 'redis' ? 'redis' : 'database'],
     socketPath,
     lines,
     get exit() {

@@ -3,7 +3,9 @@ import { existsSync, readFileSync, statSync, symlinkSync } from 'node:fs';
 import { get } from 'node:http';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { portQuickStart, QUICK_START_PACKAGES, readActivity } from '#support/quick-start.ts';
 import { replaceOnce } from '#support/replace-once.ts';
+import { listProducts, type Product } from '#support/servers/lock-databases.ts';
 import { findBlocks } from '../../../../scripts/markdown.ts';
 import { installPacked } from '../../../../scripts/packed.mjs';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
@@ -12,7 +14,7 @@ import type { Counter, Program } from './deployment.ts';
 
 /** The last commit of 1.0.0-rc.4. */
 const RC4 = 'd82cb241dc45628d44c16ffa6ca81bd5ddacc179';
-const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client'];
+const PACKAGES = ['pg', 'ioredis', 'drizzle-orm', 'pino', 'prom-client', ...QUICK_START_PACKAGES];
 const NO_DATABASE = 'guides/without-a-database';
 
 /** The two functions that the jobs guide leaves to the reader. */
@@ -45,6 +47,7 @@ export function readControl(): Program {
 export function readPrograms(): Program[] {
   return [
     readReadme(),
+    ...listProducts().map(({ product }) => portReadme(product)),
     readTutorialWorker(),
     { ...readGuide('guides/leader', 'poller.ts'), ordinaryOutput: /^\d+ leads$/ },
     { ...readGuide('guides/schedules', 'report.ts'), ordinaryOutput: /^Report for / },
@@ -73,6 +76,22 @@ function readReadme(): Program {
       polls: countRows("activity where kind = 'poll'"),
       reports: countRows("activity where kind = 'report'"),
     },
+  };
+}
+
+function portReadme(product: Product): Program {
+  const count =
+    (wanted: string): Counter =>
+    async ({ otherUrl }) =>
+      (await readActivity(otherUrl!)).filter(({ kind }) => kind === wanted).length;
+  const code = portQuickStart(product === 'MongoDB' ? 'mongodb' : 'mysql');
+  return {
+    ...readReadme(),
+    name: `README on ${product}`,
+    note: "uses this database's driver, and adds the setup guide's SIGTERM handler",
+    faulted: product,
+    files: { 'app.mjs': readShutdownHandler() + code },
+    counters: { polls: count('poll'), reports: count('report') },
   };
 }
 
@@ -138,7 +157,7 @@ function readRedisLeader(faulted: 'postgres' | 'redis'): Program {
   };
 }
 
-function readLockSchedule(faulted: Program['faulted']): Program {
+function readLockSchedule(faulted: 'postgres' | 'redis' | undefined): Program {
   const page = readPage(NO_DATABASE);
   let code = findBlock(page, '// billing.ts') + findBlock(page, 'for (const signal of');
   code = replaceOnce(code, "'0 2 1 * *'", "{ every: '5s' }");

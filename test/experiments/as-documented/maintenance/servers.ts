@@ -2,7 +2,9 @@
  * Servers that can be restarted and replaced by their standby. Clients connect through proxies,
  * which keep their address across a failover, as a managed service's endpoint does.
  */
+import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { listProducts, type Product, startLockDatabase } from '#support/servers/lock-databases.ts';
 import { killServer, startPostgres, startStandby } from '#support/servers/postgres.ts';
 import { startProxy, type TcpProxy } from '#support/servers/proxy.ts';
 import { startRedis, startReplica } from '#support/servers/redis.ts';
@@ -16,6 +18,31 @@ export interface Server {
   restart(downMs: number): Promise<void>;
   /** Kills the primary and promotes its standby. There's only one standby, so this only works once. */
   failOver(): Promise<void>;
+}
+
+/** A MariaDB, MySQL, or MongoDB server that only one program uses. */
+export interface OtherDatabase extends Omit<Server, 'failOver'> {
+  readonly url: string;
+}
+
+export function isProduct(name: string | undefined): name is Product {
+  return listProducts().some(({ product }) => product === name);
+}
+
+export async function startOther(context: Context, product: Product): Promise<OtherDatabase> {
+  const database = await startLockDatabase(product);
+  context.cleanup(() => database.stop());
+  const endpoints = new Endpoints(context, database.server.port);
+  return {
+    url: await database.createDatabase(),
+    openEndpoint: () => endpoints.open(),
+    async restart(downMs) {
+      const { server } = database;
+      server.signal('SIGTERM');
+      await eventually(() => !existsSync(`/proc/${server.pid}`), 'shutdown', 60_000);
+      await database.restart(() => sleep(downMs));
+    },
+  };
 }
 
 export async function startPostgresPair(context: Context): Promise<Server> {

@@ -16,6 +16,7 @@ import { grantsSql } from '../../../../packages/holdfast/src/backend/postgres/sc
 import type { LockClient } from '../../../../packages/holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { ask, nextMessage } from '../../support/child.ts';
+import { FREEZE_POINTS, freezeMidRequest } from './mid-request.ts';
 import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.ts';
 
 export interface Case {
@@ -26,6 +27,7 @@ export interface Case {
 }
 
 const REDIS = ['redis', 'valkey'];
+const MYSQL = ['mariadb', 'mysql'];
 const TWO_CONNECTIONS = ['postgres', ...REDIS];
 /** How long a process stays frozen. It's longer than any backend's timeout for idle connections. */
 const FROZEN_MS = 14_000;
@@ -41,7 +43,7 @@ export const GROUPS: readonly (readonly Case[])[] = [
     { name: 'no right to notifications', backends: REDIS, run: denyChannels },
     {
       name: 'first connection silently dropped',
-      backends: [...TWO_CONNECTIONS, 'etcd'],
+      backends: [...TWO_CONNECTIONS, ...MYSQL, 'etcd'],
       run: (scene) => dropConnection(scene, 0),
     },
     {
@@ -53,6 +55,11 @@ export const GROUPS: readonly (readonly Case[])[] = [
     ...STEPS.map((step) => ({ name: `killed ${step}`, run: (scene: Scene) => kill(scene, step) })),
     { name: 'killed in the queue', run: killWaiter },
   ],
+  Object.entries(FREEZE_POINTS).map(([point, share]) => ({
+    name: `frozen ${point}`,
+    backends: [...MYSQL, 'mongodb'],
+    run: (scene: Scene) => freezeMidRequest(scene, share),
+  })),
   [{ name: 'restart while idle', run: restart }],
   [{ name: 'a long queue in one process', run: crowd }],
 ];

@@ -11,8 +11,6 @@ import type { RunningDatabase } from './databases.ts';
 export interface HolderPlan extends Pick<RunningDatabase, 'store' | 'url'> {
   /** Used as the lock's name, the row's key, and the slow statement's label. */
   readonly name: string;
-  /** The lock backend's URL, or undefined to keep the locks in the guarded database. */
-  readonly locks: string | undefined;
   /** The options to pass to `withLock`. */
   readonly options: { readonly ttl?: number };
   /** How long the slow statement takes, or 0 to skip it. */
@@ -20,9 +18,7 @@ export interface HolderPlan extends Pick<RunningDatabase, 'store' | 'url'> {
   readonly isGuarded: boolean;
 }
 
-const { store, url, name, locks, options, seconds, isGuarded }: HolderPlan = JSON.parse(
-  process.argv[2]!,
-);
+const { store, url, name, options, seconds, isGuarded }: HolderPlan = JSON.parse(process.argv[2]!);
 process.on('disconnect', () => process.exit());
 
 const SLOW_STATEMENTS = {
@@ -40,8 +36,8 @@ const SLOW_STATEMENTS = {
 
 const notes = await (await STORES[store]()).open(url);
 const log = (): void => {};
-const holdfast = isGuarded ? await notes.guard({ locks, log }) : undefined;
-const lockClient = isGuarded ? undefined : await connect(locks ?? url, { log });
+const holdfast = isGuarded ? await notes.guard({ log }) : undefined;
+const lockClient = isGuarded ? undefined : await connect(url, { log });
 process.send!('ready');
 await once(process, 'message');
 const woken = once(process, 'message');

@@ -34,8 +34,6 @@ export interface TransactionCase {
 export interface Setup {
   readonly context: Context;
   readonly database: RunningDatabase;
-  /** The lock backend's URL, or undefined to keep the locks in the guarded database. */
-  readonly locks: string | undefined;
 }
 
 export function listCases({ store }: RunningDatabase): TransactionCase[] {
@@ -59,15 +57,15 @@ export async function prepareCase(
   setup: Setup,
   { lock, fault, isInStatement }: TransactionCase,
 ): Promise<() => Promise<number>> {
-  const { context, database, locks } = setup;
+  const { context, database } = setup;
   const notes = await openNotes(setup);
-  const holdfast = await notes.guard({ locks, log, ...releaseOption(context) });
+  const holdfast = await notes.guard({ log, ...releaseOption(context) });
   context.cleanup(() => holdfast.close());
   // A transaction lock has no lease that could expire, so the server can't tell that the holder is
   // frozen until the slow statement finishes.
   const awaitsStatement = lock === 'transaction lock' && fault === 'frozen' && isInStatement;
   const seconds = awaitsStatement ? SHORT_STATEMENT_SECONDS : LONG_STATEMENT_SECONDS;
-  const options = lock === 'lease' && !locks ? { ttl: DEFAULT_TTL_MS } : {};
+  const options = lock === 'lease' ? { ttl: DEFAULT_TTL_MS } : {};
   const { name, child } = await startHolder(setup, {
     options,
     seconds: isInStatement ? seconds : 0,
@@ -96,7 +94,7 @@ export async function prepareCase(
  */
 export async function prepareControl(setup: Setup): Promise<() => Promise<boolean>> {
   const notes = await openNotes(setup);
-  const locks = await connect(setup.locks ?? setup.database.url, { log });
+  const locks = await connect(setup.database.url, { log });
   setup.context.cleanup(() => locks.close());
   const { name, child } = await startHolder(setup, { options: {}, seconds: 0, isGuarded: false });
   return async () => {
@@ -118,10 +116,10 @@ async function openNotes({ context, database }: Setup): Promise<Notes> {
 }
 
 async function startHolder(
-  { context, database: { store, url }, locks }: Setup,
+  { context, database: { store, url } }: Setup,
   rest: Pick<HolderPlan, 'options' | 'seconds' | 'isGuarded'>,
 ) {
-  const plan: HolderPlan = { store, url, locks, name: randomUUID(), ...rest };
+  const plan: HolderPlan = { store, url, name: randomUUID(), ...rest };
   const starting = startChild(context, new URL('./holder.ts', import.meta.url), [
     JSON.stringify(plan),
   ]);

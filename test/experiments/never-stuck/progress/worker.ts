@@ -29,6 +29,14 @@ const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> =
     send(`${grant.held ? 'held' : 'lost'} ${ran.join(' ')}`);
   },
 
+  /** Requests the lock on the first message, and is frozen from outside before it gets a response. */
+  async interrupted(ttl) {
+    const client = await open(ttl);
+    send('ready');
+    await once(process, 'message');
+    await client.withLock(name, () => send('held'));
+  },
+
   /** Stops at a step such as `after request`, and waits there to be killed. */
   async killed(ttl, step) {
     const client = await open(ttl);
