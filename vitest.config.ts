@@ -63,6 +63,7 @@ const REAL_TIME = [
   'packages/holdfast/src/backend/redis/{backend,data-loss}.test.ts',
   'packages/holdfast/src/base/node/process-lock.slow.test.ts',
   'packages/holdfast/src/database/postgres/job-speed.test.ts',
+  'packages/holdfast/src/database/sqlite/processes.slow.test.ts',
   'packages/holdfast/src/guard/cache/cache.slow.test.ts',
   'packages/holdfast/src/guard/http/{guard,pipelining,proxy.slow,upstream}.test.ts',
   'packages/holdfast/src/guard/redis/guard.test.ts',

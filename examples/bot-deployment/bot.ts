@@ -2,18 +2,17 @@
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import Database from 'better-sqlite3';
-import { connect, HoldfastError } from 'holdfast';
+import { HoldfastError } from 'holdfast';
 import { createHoldfast } from 'holdfast/sqlite';
 
-await using locks = await connect('./locks', { ttl: '3s' });
 // This inbox is never emptied, so keep the record of each reply indefinitely. Otherwise, the bot
 // could reply to old messages again.
 await using holdfast = await createHoldfast(() => new Database('bot.db'), {
-  locks,
+  ttl: '3s',
   retention: '36500d',
 });
 
-await locks.election('bot').lead(async ({ signal }) => {
+await holdfast.election('bot').lead(async ({ signal }) => {
   for (let line = 0; !signal.aborted;) {
     const message = (await readFile('inbox.txt', 'utf8')).trim().split('\n')[line];
     if (message === undefined) {

@@ -6,6 +6,7 @@ import Database from 'better-sqlite3';
 import type { Sale } from '#support/orms/libraries.ts';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { createHoldfast } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import { lockDirectoryOf } from '../../../packages/holdfast/src/database/sqlite/lock-directory.ts';
 import type { Holdfast } from '../../../packages/holdfast/src/index.ts';
 import type { OpenClient, Server } from './pair.ts';
 
@@ -19,8 +20,11 @@ const connectBetterSqlite: Connect = (path) => new Database(path);
 export function sqliteClient(connect: Connect = connectBetterSqlite): OpenClient {
   return async (path) => {
     return {
-      guard: async (options) =>
-        (await createHoldfast(() => connect(path), options)) as Holdfast<Database.Database>,
+      async guard({ locks, ...rest }) {
+        // Leave out `locks` if it only names the default directory, as an application would.
+        const options = locks === lockDirectoryOf(path) ? rest : { locks, ...rest };
+        return (await createHoldfast(() => connect(path), options)) as Holdfast<Database.Database>;
+      },
       sell: (tx, { seat, customer }) =>
         (tx as Database.Database).prepare('insert into sales values (?, ?)').run(seat, customer),
       async transact(callback) {
@@ -46,6 +50,7 @@ export async function startSqliteShop(connect: Connect = connectBetterSqlite): P
   );
   return {
     url,
+    locks: lockDirectoryOf(url),
     openDriver: sqliteClient(connect),
     readCustomers: async (seat) => select.all(seat).map(({ customer }) => customer),
     addCounters: unused,

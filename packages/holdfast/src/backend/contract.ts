@@ -159,6 +159,8 @@ export interface Properties {
    * user has accepted that risk.
    */
   readonly allowsPermanentRecords: boolean;
+  /** Explains why `allowsPermanentRecords` is false, if the reason isn't data loss. */
+  readonly permanentRecordsProblem?: string;
   /**
    * Whether each lock request needs its own session. This applies to backends that renew and lose
    * locks individually, such as Kubernetes Leases.
@@ -177,6 +179,8 @@ export interface Properties {
    * one. Define it if a full-size batch could be too large for the backend.
    */
   readonly batchLength?: (operations: readonly Operation[]) => number;
+  /** The directory backend's absolute path. @internal */
+  readonly directory?: string;
   /** Describes a risk in this setup and how to fix it. `connect` logs the warning. */
   readonly warning?: string;
   /**

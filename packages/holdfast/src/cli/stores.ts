@@ -37,6 +37,11 @@ export function isPostgres(url: string): boolean {
   return /^postgres(ql)?:/i.test(url);
 }
 
+/** Returns the path in a `sqlite:` URL, or `undefined` for any other URL. */
+export function findSqliteFile(url: string): string | undefined {
+  return /^sqlite:(?:\/\/)?(.*)/is.exec(url)?.[1];
+}
+
 export function isRedis(url: string): boolean {
   return /^rediss?(\+sentinel)?:/i.test(url);
 }

@@ -51,7 +51,7 @@ export interface HoldfastOptions
   /**
    * Where to keep the locks. Pass a URL such as `redis://localhost`, or a lock client from
    * `connect`. If you pass a client, you're responsible for closing it. On PostgreSQL, this
-   * defaults to the database itself.
+   * defaults to the database itself. On SQLite, it defaults to a directory next to the file.
    */
   readonly locks?: BackendTarget | LockProvider | undefined;
   /**

@@ -18,7 +18,7 @@ const TOKENS_PER_DAY: number = 86_400_000 * TOKENS_PER_MS;
  */
 const CLOCK_TOKEN_MAX: number = 2 ** 47;
 /** The highest value that tokens can be advanced to, which leaves a quarter of all tokens. */
-const ADVANCE_MAX = 1.5 * CLOCK_TOKEN_MAX;
+export const ADVANCE_MAX: number = 1.5 * CLOCK_TOKEN_MAX;
 /** If tokens are already ahead of the clock, a new epoch advances them by at least this much. */
 const RESTORE_GAP = 1_000_000_000;
 

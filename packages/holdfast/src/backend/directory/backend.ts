@@ -49,7 +49,7 @@ import {
 const OWNERS_PER_CALL = 4;
 
 export class DirectoryBackend implements Backend {
-  readonly properties: Properties = PROPERTIES;
+  readonly properties: Properties;
   readonly #path: string;
   readonly #settings: DirectorySettings;
   readonly #closed = new AbortController();
@@ -81,6 +81,7 @@ export class DirectoryBackend implements Backend {
   }
 
   private constructor(path: string, settings: DirectorySettings) {
+    this.properties = { ...PROPERTIES, directory: path };
     this.#path = path;
     this.#settings = settings;
   }

@@ -9,6 +9,7 @@ import { adapterSource } from '../../database/adapter/dialect.ts';
 import type { DialectSource } from '../../database/database.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
+import { findSqliteFile } from '../stores.ts';
 
 /**
  * A database connection whose sockets time out or are unreferenced, so an unresponsive server can't
@@ -95,7 +96,7 @@ async function connectMongo(url: string): Promise<CliConnection> {
 }
 
 async function connectSqlite(url: string): Promise<CliConnection> {
-  const path = url.replace(/^sqlite:(\/\/)?/i, '');
+  const path = findSqliteFile(url)!;
   if (!existsSync(path)) throw new HoldfastError('not-found', "The file doesn't exist.");
   const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');
   const { DatabaseSync } = process.getBuiltinModule('node:sqlite');

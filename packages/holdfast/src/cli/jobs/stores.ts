@@ -6,6 +6,7 @@ import { existsSync } from 'node:fs';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { LockClient } from '../../client/client.ts';
+import { lockDirectoryOf } from '../../database/sqlite/lock-directory.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { JobOperations } from '../../model/job-operations.ts';
 import type { DatabaseWaitOptions } from '../../model/jobs.ts';
@@ -13,7 +14,7 @@ import { readWithin, type Stores } from '../../operator/stores.ts';
 import { openExisting, urlOf } from '../client-options.ts';
 import type { Command } from '../command.ts';
 import { JSON_OPTION, NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
-import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
+import { describeStore, findDatabaseUrl, findSqliteFile, isPostgres } from '../stores.ts';
 import type { CommandDatabase } from './database.ts';
 
 export const DATABASE_OPTION = [
@@ -187,6 +188,14 @@ export class CommandStores implements Stores, AsyncDisposable {
  * locks there.
  */
 function findDefaultBackend(databaseUrl: string | undefined): string | undefined {
+  const file = databaseUrl && findSqliteFile(databaseUrl);
+  if (file) return findLockDirectory(file);
   if (databaseUrl !== undefined) return isPostgres(databaseUrl) ? databaseUrl : undefined;
   return existsSync(urlOf({})) ? urlOf({}) : undefined;
+}
+
+/** An application that only runs jobs, or that sets `locks`, doesn't have the directory. */
+function findLockDirectory(file: string): string | undefined {
+  const directory = existsSync(file) && lockDirectoryOf(file);
+  return directory && existsSync(directory) ? directory : undefined;
 }

@@ -13,9 +13,11 @@ const HARMS = {
   transact: 'a committed transaction could be undone',
 };
 
-/** Throws `unsupported` if the backend can lose writes and the user hasn't accepted that risk. */
+/** Throws `unsupported` if the backend has no room for such data, or can lose it and the user hasn't accepted that risk. */
 export function ensureDurable({ properties }: Backend, primitive: keyof typeof HARMS): void {
   if (properties.allowsPermanentRecords) return;
-  const text = `locks.${primitive}(): ${properties.name} can lose acknowledged writes, so ${HARMS[primitive]}. Keep this data in your database, or accept the risk by connecting with { backend: { acceptLoss: true } }.`;
-  throw new HoldfastError('unsupported', text);
+  const problem =
+    properties.permanentRecordsProblem ??
+    `${properties.name} can lose acknowledged writes, so ${HARMS[primitive]}. Keep this data in your database, or accept the risk by connecting with { backend: { acceptLoss: true } }.`;
+  throw new HoldfastError('unsupported', `locks.${primitive}(): ${problem}`);
 }

@@ -43,8 +43,8 @@ export class Marks<Tx> {
     this.#refreshMs = pruning?.intervalMs;
   }
 
-  needsPin({ backendId }: LockGrant): boolean {
-    return Boolean(backendId) && backendId !== this.backendId && !isTestBackendId(backendId);
+  needsPin(grant: LockGrant): boolean {
+    return grant.backendId !== this.backendId && canBePinned(grant);
   }
 
   /**
@@ -91,7 +91,8 @@ export class Marks<Tx> {
     // Take all the locks before the first read, because in some databases that read establishes the
     // snapshot.
     const stored = await this.#lock(tx, wanted, graceMs);
-    if (shouldPin) await this.#pin(tx, grants[0]!);
+    if (shouldPin || (this.#adapter.canChangePin && canBePinned(grants[0]!)))
+      await this.#pin(tx, grants[0]!);
     if (isTestBackendId(grants[0]!.backendId)) return await this.#raiseForTest(tx, grants, access);
     const floor = wanted.every(({ key }) => stored.get(key))
       ? undefined
@@ -205,6 +206,10 @@ export async function pruneMarks(
   if (highest === NO_MARK) return;
   const floor = await texts.lock(FLOOR);
   if (!floor || parseToken(floor) < highest) await texts.save(FLOOR, `${highest}`);
+}
+
+function canBePinned({ backendId }: LockGrant): boolean {
+  return Boolean(backendId) && !isTestBackendId(backendId);
 }
 
 function testKey(grant: LockGrant): string {

@@ -3,6 +3,7 @@
  * never awaits I/O or timers between `begin` and `commit`, so no other task on the event loop can
  * run into that lock.
  */
+import type { Properties } from '../../backend/contract.ts';
 import { onAbort } from '../../base/abort.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
@@ -10,18 +11,18 @@ import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import type { CallbackHooks } from '../callback-hooks.ts';
+import type { Pin } from '../dialect.ts';
 import { TABLES } from '../tables/layout.ts';
 import { isBusy, isDatabase, SqliteConnection, type SqliteDatabase } from './connection.ts';
+import { DefaultLocks } from './default-locks.ts';
 import { Handle } from './handle.ts';
 import { createTableSql, runStatement } from './job-statements.ts';
+import { CREATE_TABLE, readText, saveText, TABLE } from './marks-table.ts';
 import { OwnConnection } from './own-connection.ts';
 import { sqliteStore } from './store.ts';
 import { ensureNotAsync, forbidPromises } from './synchronous.ts';
 
-/** The `main.` prefix keeps a temporary table with the same name from hiding this one. */
-const TABLE = 'main.holdfast_marks';
-const CREATE = `create table if not exists ${TABLE} (key text primary key, mark text not null) without rowid`;
-export const SCHEMA: string = [CREATE, ...TABLES.map(createTableSql)].join(';');
+export const SCHEMA: string = [CREATE_TABLE, ...TABLES.map(createTableSql)].join(';');
 
 export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D> {
   readonly name = 'sqlite';
@@ -29,14 +30,17 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   readonly poolSize = 1;
   readonly tracksChanges = false;
   readonly checkCallback: (callback: unknown) => void = ensureNotAsync;
+  readonly canChangePin = true;
   readonly store: Store;
+  readonly defaultBackend: DefaultLocks;
   readonly #connection: OwnConnection;
   readonly #open = new WeakMap<D, { connection: SqliteConnection; ensureOpen(): void }>();
   #isReadOnly = false;
 
   /** Without a `schema`, the adapter creates nothing. */
-  constructor(database: D, schema?: string) {
+  constructor(database: D, schema?: string, { isServerless = false } = {}) {
     this.#connection = new OwnConnection(database, schema);
+    this.defaultBackend = new DefaultLocks(this.#connection, isServerless);
     this.store = sqliteStore(this.#connection, (tx) => this.#join(tx));
     this.pool = database;
   }
@@ -47,6 +51,8 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   ): Promise<void> {
     await this.#connection.pace.waitForTurn();
     scope.ensureOpen();
+    // The caller retries, and by then the database will accept the default backend's tokens.
+    if (this.defaultBackend.isPinning) throw busyError();
     const connection = this.#connection;
     const ensureOpen = (): void => {
       scope.ensureOpen();
@@ -83,16 +89,11 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   }
 
   async readMark(tx: D, key: string): Promise<string | undefined> {
-    return this.#use(tx).query(`select mark from ${TABLE} where key = ?`, key)[0]?.[0];
+    return readText(this.#use(tx), key);
   }
 
   async saveMark(tx: D, key: string, mark: string): Promise<void> {
-    const sql = `insert into ${TABLE} values (?, ?) on conflict (key) do update set mark = excluded.mark`;
-    if (this.#use(tx).run(sql, key, mark) === 1) return;
-    throw new HoldfastError(
-      'corrupt',
-      "SQLite didn't save a row in holdfast_marks. Remove any triggers on that table.",
-    );
+    saveText(this.#use(tx), key, mark);
   }
 
   async listMarks(tx: D, after: string, limit: number): Promise<{ key: string; mark: string }[]> {
@@ -110,7 +111,20 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     this.#isReadOnly = true;
   }
 
+  async hasBackend(): Promise<boolean> {
+    return this.defaultBackend.exists;
+  }
+
+  findPin(signal?: AbortSignal): Promise<Pin | undefined> {
+    return this.defaultBackend.findPin(signal);
+  }
+
+  noteLocksOption(backendId: string, properties: Properties): Promise<void> {
+    return this.defaultBackend.noteLocksOption(backendId, properties);
+  }
+
   close(): void {
+    this.defaultBackend.close();
     this.#connection.close();
   }
 
@@ -184,13 +198,13 @@ function unlessBusy<T>(takeLock: () => T): T {
   try {
     return takeLock();
   } catch (cause) {
-    if (!isBusy(cause)) throw cause;
-    throw new HoldfastError(
-      'conflict',
-      'Another connection has locked the SQLite file. Retry the transaction.',
-      { cause },
-    );
+    throw isBusy(cause) ? busyError(cause) : cause;
   }
+}
+
+function busyError(cause?: unknown): HoldfastError {
+  const text = 'Another connection has locked the SQLite file. Retry the transaction.';
+  return new HoldfastError('conflict', text, { cause });
 }
 
 function ensureTransaction({ isInTransaction }: SqliteConnection): void {

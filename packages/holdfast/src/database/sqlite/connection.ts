@@ -21,6 +21,7 @@ interface Statement {
 }
 
 const SQLITE_BUSY = 5;
+const SQLITE_READONLY = 8;
 const SQLITE_CONSTRAINT_UNIQUE = 2_067;
 
 export function isDatabase(given: unknown): given is SqliteDatabase {
@@ -34,6 +35,11 @@ export function isDatabase(given: unknown): given is SqliteDatabase {
 export function isBusy(error: unknown): boolean {
   const [code, errcode] = [readText(error, 'code'), Number(readText(error, 'errcode'))];
   return code?.startsWith('SQLITE_BUSY') || (errcode & 0xff) === SQLITE_BUSY;
+}
+
+export function isReadOnly(error: unknown): boolean {
+  const [code, errcode] = [readText(error, 'code'), Number(readText(error, 'errcode'))];
+  return code?.startsWith('SQLITE_READONLY') || (errcode & 0xff) === SQLITE_READONLY;
 }
 
 export function isDuplicate(error: unknown): boolean {
@@ -54,10 +60,10 @@ export class SqliteConnection {
     return 'inTransaction' in database ? database.inTransaction : database.isTransaction;
   }
 
-  /** Returns the database file's real path, or undefined for an in-memory database. */
+  /** Returns the database file's real path, or undefined for an in-memory or temporary database. */
   findFile(): string | undefined {
-    const { database } = this;
-    const path = 'location' in database ? database.location() : !database.memory && database.name;
+    // Ask SQLite, because better-sqlite3's `name` may be relative to an earlier working directory.
+    const path = this.query('pragma database_list')[0]?.[2];
     return path ? realpathSync(path) : undefined;
   }
 

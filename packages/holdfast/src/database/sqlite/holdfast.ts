@@ -1,6 +1,7 @@
 /** `createHoldfast` for SQLite. */
 import type { TryResult } from '../../client/primitives/lockable.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
+import { isServerless } from '../../client/serverless.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type {
   AsJson,
@@ -22,7 +23,7 @@ import {
 } from '../options.ts';
 import type { CallbackContext } from '../transaction.ts';
 import { SCHEMA, SqliteAdapter } from './adapter.ts';
-import { isDatabase, type SqliteDatabase } from './connection.ts';
+import { isDatabase, isReadOnly, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
 
 /**
@@ -85,23 +86,32 @@ export interface SqliteHoldfast<D>
  * Sets up Holdfast on SQLite, and creates its `holdfast_*` tables. Each call to `open` must return
  * a new connection, which Holdfast owns and closes.
  *
- * Throws `invalid-argument` if `open` reuses a connection, `unsupported` if Holdfast can't work
- * with the driver or its settings, and `unavailable` if the database can't be accessed. Throws
- * `backend-mismatch` if the database already uses a different lock backend.
+ * Unless you set `locks`, the locks are kept in a directory next to the file, such as
+ * `shop.db-locks`, and work across the processes on this machine. You don't have to back it up.
  *
- * @example const holdfast = await createHoldfast(() => new Database('shop.db'), { locks: './locks' });
+ * Throws `invalid-argument` if `open` reuses a connection, `unsupported` if Holdfast can't work
+ * with the driver or its settings, `storage-failed` if the database is read-only, and
+ * `unavailable` if it can't be accessed. Throws `backend-mismatch` if the database already uses a
+ * different lock backend.
+ *
+ * @example const holdfast = await createHoldfast(() => new Database('shop.db'));
  */
 export async function createHoldfast<D extends SqliteDatabase>(
   open: () => D,
   options: HoldfastOptions = {},
 ): Promise<SqliteHoldfast<D>> {
   checkDatabaseOptions(options, {});
-  const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA);
+  const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA, {
+    isServerless: isServerless(options),
+  });
   try {
     return forbidJoins(await openHoldfast<D>(adapterSource(adapter), options)) as SqliteHoldfast<D>;
   } catch (error) {
     adapter.close();
-    throw error;
+    const { cause } = Object(error);
+    if (!isReadOnly(cause)) throw error;
+    const text = "SQLite can't write to the database. Make both the file and its folder writable.";
+    throw new HoldfastError('storage-failed', text, { cause });
   }
 }
 

@@ -39,6 +39,18 @@ export class OwnConnection extends SqliteConnection {
     this.pace.noteLock();
   }
 
+  /** Runs Holdfast's own statements in one transaction. Fails if the file is busy. */
+  commit<T>(statements: () => T): T {
+    this.begin();
+    try {
+      const result = statements();
+      this.database.exec('commit');
+      return result;
+    } finally {
+      this.end();
+    }
+  }
+
   /** Rolls back if the transaction is still open. */
   end(): void {
     this.#rollBack();

@@ -14,7 +14,7 @@ import type { OwnConnection } from './own-connection.ts';
 import { nextTurn } from './pace.ts';
 
 const WAIT_MS_MAX = 1_000;
-const POLL_MS = 15;
+export const POLL_MS = 15;
 const RENEWAL_POLL_MS = 2;
 const WRITES: readonly Statement['kind'][] = ['insert', 'put', 'update', 'delete'];
 
@@ -62,7 +62,11 @@ async function runWhenFree(
     }
     await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : POLL_MS);
   } while (realClock.now() < untilMs);
-  throw new HoldfastError(
+  throw lockedFileError();
+}
+
+export function lockedFileError(): HoldfastError {
+  return new HoldfastError(
     'deadline-exceeded',
     'Timed out waiting for another connection to unlock the SQLite file.',
   );
@@ -74,12 +78,5 @@ function runAll(own: OwnConnection, statements: readonly Statement[]): unknown[]
 }
 
 function commitAll(own: OwnConnection, statements: readonly Statement[]): unknown[] {
-  own.begin();
-  try {
-    const results = runAll(own, statements);
-    own.database.exec('commit');
-    return results;
-  } finally {
-    own.end();
-  }
+  return own.commit(() => runAll(own, statements));
 }
