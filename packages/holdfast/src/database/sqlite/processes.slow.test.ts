@@ -37,7 +37,10 @@ async function startApp(settings: AppSettings) {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
   const ended = once(child, 'close');
-  const stop = async () => void (child.kill('SIGKILL'), await ended);
+  async function stop(): Promise<void> {
+    child.kill('SIGKILL');
+    await ended;
+  }
   onTestFinished(stop);
   const events: Event[] = [];
   createInterface({ input: child.stdout }).on('line', (line) => events.push(JSON.parse(line)));
