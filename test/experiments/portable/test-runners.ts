@@ -48,7 +48,7 @@ const CONTROLS = {
     from: 'backendId?.startsWith(prefix)===true',
     to: 'false',
     tests: 'before.*(sold once|itself books)',
-    harm: /from a different lock backend/,
+    harm: /This database uses lock backend/,
   },
 };
 

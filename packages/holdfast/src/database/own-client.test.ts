@@ -171,6 +171,16 @@ describe.skipIf(!hasPostgres)('a process without the `locks` option', () => {
     await expectRejected(await open({ namespace: 'shop/' }));
   });
 
+  test("says why it has no locks if the client doesn't have a default backend", async () => {
+    const { open } = await start((pool) => ({
+      ...onAdapter(pool),
+      create: (options) => openHoldfast(adapterSource(pgAdapter(pool)), options),
+    }));
+    await expect((await open()).withLock('a', nothing)).rejects.toThrow(
+      "can't keep locks in the database through this client",
+    );
+  });
+
   test('on PostgreSQL, still runs jobs', async () => {
     const { open, pinElsewhere } = await start(onPostgres);
     await pinElsewhere();

@@ -343,7 +343,7 @@ describe.each(['better-sqlite3', 'node:sqlite'] as const)('with %s', async (driv
       await runOnce();
     });
 
-    test('can switch to the default with `store copy`, and then recovers by itself', async () => {
+    test('can switch to the default with `store copy`, and then recovers automatically', async () => {
       const { directory, runOnce } = start();
       const locks = temporaryDirectory();
       const { backendId } = await runOnce({ locks });

@@ -117,7 +117,7 @@ describe.each(['better-sqlite3', 'node:sqlite'] as const)('with %s', async (driv
     expect(reports).toEqual([...new Set(reports)]);
   });
 
-  test("control: a frozen leader's late write commits if it isn't fenced", async () => {
+  test("control: a frozen leader's stale write commits if it isn't fenced", async () => {
     const { read, run } = start({ ttl: TTL_MS });
     const [leader, standby] = await Promise.all([run(), run()]);
     leader.send('lead');

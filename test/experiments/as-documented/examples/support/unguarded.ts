@@ -51,17 +51,25 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
 }
 
 /** On SQLite, the first argument is a function that opens the database. */
-export function createHoldfast(client: Pool | (() => unknown), options?: Options): object {
-  return typeof client === 'function' ? onSqlite(options!) : onPostgres(client, options);
+export function createHoldfast(
+  client: Pool | (() => unknown),
+  options?: Options & LockClientOptions,
+): object {
+  return typeof client === 'function' ? onSqlite(options) : onPostgres(client, options);
 }
 
-function onSqlite(options: Options): object {
+async function onSqlite({ ttl }: LockClientOptions = {}): Promise<object> {
+  const locks = await connect('./locks', { ttl });
   async function effect(id: string, call: EffectCallback): Promise<void> {
     if (existsSync(id)) return;
     await call({ idempotencyKey: id });
     await writeFile(id, '');
   }
-  return { ...lockOnly(options, (callback) => callback({})), effect };
+  return {
+    effect,
+    election: locks.election.bind(locks),
+    [Symbol.asyncDispose]: () => locks.close(),
+  };
 }
 
 async function onPostgres(
