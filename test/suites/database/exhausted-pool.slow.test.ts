@@ -3,7 +3,7 @@
  * three TTLs. Every client runs at the same time, with the default TTL.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { MongoClient } from 'mongodb';
+import { type ClientSession, MongoClient } from 'mongodb';
 import { describe, type TestContext, test } from 'vitest';
 import { ORMS } from '#support/orms/clients.ts';
 import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
@@ -31,7 +31,9 @@ interface Setup {
 
 async function leadOnBusyPool(name: string, open: OpenClient, setup: Setup, context: TestContext) {
   const client = await open(setup.url, POOL_SIZE);
-  const holdfast = await client.guard({ log: nothing, ...setup.options });
+  // Kysely hides its `pg` pool, so the setup guide passes the database's URL.
+  const locks = name === 'Kysely' && setup.url.startsWith('postgres') ? setup.url : undefined;
+  const holdfast = await client.guard({ log: nothing, locks, ...setup.options });
   context.onTestFinished(async () => void (await holdfast.close().then(client.close)));
   const leadership = await holdfast.election(name).campaign();
   // Pools may give up on the queries that have to wait.
@@ -66,12 +68,14 @@ function withSql(url: string, slowQuery: string): Setup {
 async function startMongoSetup({ onTestFinished }: TestContext): Promise<Setup> {
   const server = await startMongoShop();
   onTestFinished(async () => void (await server.stop()));
-  const driver = await server.openDriver(server.url, 1);
-  await driver.sell(undefined, { seat: 'slow', customer: 'ada' });
-  await driver.close();
   return {
     url: server.url,
-    runSlowQuery: (client) => client.sleep(undefined, 'slow'),
+    // A change stream keeps its connection while it waits. Slow JavaScript would stall the whole server.
+    runSlowQuery: (client) =>
+      client.transact(async (session) => {
+        const sales = (session as ClientSession).client.db().collection('sales');
+        await sales.watch([], { maxAwaitTimeMS: SLOW_SECONDS * 1_000 }).tryNext();
+      }),
     runQuickQuery: (client) => client.countSales(undefined, 'slow'),
   };
 }

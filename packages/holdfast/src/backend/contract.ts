@@ -159,7 +159,7 @@ export interface Properties {
    * user has accepted that risk.
    */
   readonly allowsPermanentRecords: boolean;
-  /** Explains why `allowsPermanentRecords` is false, if the reason isn't data loss. */
+  /** Explains why `allowsPermanentRecords` is false. Without it, errors describe Redis's `acceptLoss` option. */
   readonly permanentRecordsProblem?: string;
   /**
    * How many of a session's requests may wait in one lock's queue. The client keeps any others in
@@ -184,6 +184,8 @@ export interface Properties {
    * one. Define it if a full-size batch could be too large for the backend.
    */
   readonly batchLength?: (operations: readonly Operation[]) => number;
+  /** The directory backend's absolute path. @internal */
+  readonly directory?: string;
   /** Describes a risk in this setup and how to fix it. `connect` logs the warning. */
   readonly warning?: string;
   /**

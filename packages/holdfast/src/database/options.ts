@@ -50,8 +50,8 @@ export interface HoldfastOptions
     > {
   /**
    * Where to keep the locks. Pass a URL such as `redis://localhost`, or a lock client from
-   * `connect`. If you pass a client, you're responsible for closing it. On PostgreSQL, this
-   * defaults to the database itself.
+   * `connect`. If you pass a client, you're responsible for closing it. Defaults to the database
+   * itself, or on SQLite, to a directory next to its file. On SQLite, it defaults to a directory next to the file.
    */
   readonly locks?: BackendTarget | LockProvider | undefined;
   /**

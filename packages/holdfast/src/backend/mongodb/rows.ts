@@ -78,7 +78,9 @@ export class MongoRows implements RowStore {
 
   async read(query: RowQuery): Promise<Snapshot> {
     const projection = toProjection(query);
-    const found = await (query.mustBeLatest ? this.#findLatest(projection) : this.#find(projection));
+    const found = await (query.mustBeLatest
+      ? this.#findLatest(projection)
+      : this.#find(projection));
     if (found) return toSnapshot(query, found);
     await this.#createDocument();
     throw new HoldfastError('unavailable', `The document in ${LOCKS} had been deleted.`);
@@ -116,7 +118,9 @@ export class MongoRows implements RowStore {
    * read concern does the same, but waits up to 100 ms for the next journal flush.
    */
   #findLatest(projection: object): Promise<Found | null> {
-    return this.#locks.findOneAndUpdate({ _id }, { $inc: { reads: 1 } }, { projection }).catch(fail);
+    return this.#locks
+      .findOneAndUpdate({ _id }, { $inc: { reads: 1 } }, { projection })
+      .catch(fail);
   }
 
   async #createDocument(): Promise<void> {

@@ -13,7 +13,7 @@ const HARMS = {
   transact: 'a committed transaction could be undone',
 };
 
-/** Throws `unsupported` if the backend has no room for such data, or can lose it and the user hasn't accepted that risk. */
+/** Throws `unsupported` unless the backend can keep such data, or the user has accepted the risk of losing it. */
 export function ensureDurable({ properties }: Backend, primitive: keyof typeof HARMS): void {
   if (properties.allowsPermanentRecords) return;
   const problem =
