@@ -3,7 +3,7 @@
  * three TTLs. Every client runs at the same time, with the default TTL.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type ClientSession, MongoClient } from 'mongodb';
+import { MongoClient } from 'mongodb';
 import { describe, type TestContext, test } from 'vitest';
 import { ORMS } from '#support/orms/clients.ts';
 import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
@@ -73,7 +73,7 @@ async function startMongoSetup({ onTestFinished }: TestContext): Promise<Setup> 
     // A change stream keeps its connection while it waits. Slow JavaScript would stall the whole server.
     runSlowQuery: (client) =>
       client.transact(async (session) => {
-        const sales = (session as ClientSession).client.db().collection('sales');
+        const sales = (session as { client: MongoClient }).client.db().collection('sales');
         await sales.watch([], { maxAwaitTimeMS: SLOW_SECONDS * 1_000 }).tryNext();
       }),
     runQuickQuery: (client) => client.countSales(undefined, 'slow'),
