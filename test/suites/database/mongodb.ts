@@ -69,7 +69,6 @@ export async function startMongoShop({ hasLogin = true } = {}): Promise<Server> 
   ];
   return {
     url: server.url,
-    locks: server.url,
     openDriver,
     readCustomers: (seat) =>
       sold

@@ -88,7 +88,6 @@ export async function startMysqlShop(): Promise<Server> {
   const select = 'select customer from sales where seat = ? order by id';
   return {
     url: server.userUrl,
-    locks: server.userUrl,
     openDriver: toClient(MYSQL_ORMS.mysql2!),
     readCustomers: async (seat) =>
       (await pool.query<RowDataPacket[]>(select, [seat]))[0].map(({ customer }) => customer),
