@@ -5,9 +5,6 @@
  */
 import { fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
@@ -81,22 +78,17 @@ function describeExpected(name: string, method: Method): string {
 for (const [database, isInstalled, start, groups] of DATABASES)
   describe.skipIf(!isInstalled)(`on ${database} with a busy pool`, () => {
     let server: Server;
-    let directory: string;
     beforeAll(async () => {
       server = await start();
-      directory = mkdtempSync(join(tmpdir(), 'holdfast-'));
     }, 120_000);
-    afterAll(async () => {
-      await server.stop();
-      rmSync(directory, { recursive: true });
-    });
+    afterAll(() => server.stop());
 
     for (const group of groups)
       test.each(listMethods(group))(
         `a holder that froze after \`%s\` can't write through any client for ${group}`,
         { timeout: 120_000 },
         async (method) => {
-          expect(await freezeHolders(server, group, method, server.locks ?? directory)).toEqual(
+          expect(await freezeHolders(server, group, method, server.url)).toEqual(
             listSetups(group, method).map(({ name }) => describeExpected(name, method)),
           );
         },
