@@ -26,7 +26,7 @@ const DATABASES = [
     guard: createPostgresHoldfast,
     clients: ORMS,
     driver: 'pg',
-    needsPool: /Kysely/,
+    needsPool: /^Kysely$/,
     sleep: 'select pg_sleep(7)::text',
   },
   {

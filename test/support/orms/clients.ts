@@ -53,6 +53,14 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
 const POSTGRES_JS = { prepare: false, fetch_types: false, onnotice: () => {} };
 const openPostgresJs = (url: string, max: number) => postgres(url, { ...POSTGRES_JS, max });
 const openPostgresJs4 = (url: string, max: number) => postgres4(url, { ...POSTGRES_JS, max });
+/** This keeps `fetch_types` on, because postgres.js 3 otherwise hangs when Kysely reserves a new connection. */
+const openPostgresJs3ForKysely = (url: string, max: number) =>
+  postgres(url, { ...POSTGRES_JS, max, fetch_types: true });
+const dialectOn = (client: unknown) => new PostgresJSDialect({ postgres: client as postgres.Sql });
+
+function openKyselyOn(client: Pick<postgres.Sql, 'end'>): Orm {
+  return { ...openKysely(dialectOn(client)), close: () => client.end({ timeout: 0 }) };
+}
 
 type OpenOrm = (url: string, max: number) => Orm | Promise<Orm>;
 
@@ -104,6 +112,8 @@ export const ORMS: Readonly<Record<string, OpenOrm>> = {
     return { ...drizzleOrm(drizzleOnPostgresJs(client)), close: () => client.end({ timeout: 0 }) };
   },
   Kysely: (url, max) => openKysely(new PostgresDialect({ pool: openPool(url, { max }) })),
+  'Kysely on postgres.js 3': (url, max) => openKyselyOn(openPostgresJs3ForKysely(url, max)),
+  'Kysely on postgres.js 4': (url, max) => openKyselyOn(openPostgresJs4(url, max)),
   Knex: openKnex,
   Prisma: (connectionString, max) => openPrisma(new PrismaPg({ connectionString, max })),
   TypeORM: openTypeorm,
@@ -111,18 +121,12 @@ export const ORMS: Readonly<Record<string, OpenOrm>> = {
   MikroORM: openMikroOrm,
 };
 
-/** This keeps `fetch_types` on, because postgres.js 3 otherwise hangs when Kysely reserves a new connection. */
-const dialectOn3 = (url: string, max: number) =>
-  new PostgresJSDialect({ postgres: postgres(url, { ...POSTGRES_JS, max, fetch_types: true }) });
-const dialectOn4 = (url: string, max: number) =>
-  new PostgresJSDialect({ postgres: openPostgresJs4(url, max) as never });
-
-/** Libraries that use postgres.js through `kysely-postgres-js`. `createHoldfast` doesn't accept them. */
+/** MikroORM can use postgres.js through `kysely-postgres-js`, but `createHoldfast` doesn't accept it. */
 export const POSTGRES_JS_ORMS: Readonly<Record<string, OpenOrm>> = {
-  'Kysely on postgres.js 3': (url, max) => openKysely(dialectOn3(url, max)),
-  'Kysely on postgres.js 4': (url, max) => openKysely(dialectOn4(url, max)),
-  'MikroORM on postgres.js 3': (url, max) => openMikroOrm(url, max, dialectOn3(url, max)),
-  'MikroORM on postgres.js 4': (url, max) => openMikroOrm(url, max, dialectOn4(url, max)),
+  'MikroORM on postgres.js 3': (url, max) =>
+    openMikroOrm(url, max, dialectOn(openPostgresJs3ForKysely(url, max))),
+  'MikroORM on postgres.js 4': (url, max) =>
+    openMikroOrm(url, max, dialectOn(openPostgresJs4(url, max))),
 };
 
 export const openDrizzleOnPostgresJs4: OpenOrm = (url, max) =>

@@ -50,7 +50,7 @@ const BESIDE_PG: readonly Setup[] = [
   functionOn('a function on pg', ORMS.pg),
   functionOn('a function on postgres.js 4', ORMS['postgres.js 4']),
   functionOn('a function on postgres.js 3', ORMS['postgres.js 3']),
-  functionOn(CONTROL, POSTGRES_JS_ORMS['Kysely on postgres.js 3']),
+  functionOn(CONTROL, ORMS['Kysely on postgres.js 3']),
 ];
 
 export function listMethods(group: Group): Method[] {

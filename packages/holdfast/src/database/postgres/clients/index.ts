@@ -64,7 +64,10 @@ async function recognize(client: Foreign): Promise<Driver | undefined> {
   const bridge = await findBridge(client);
   if (bridge?.driver !== 'pg') return undefined;
   if ('acquire' in bridge) return bridgeDriver(bridge);
-  return (await import('./kysely.ts')).kyselyDriver(bridge);
+  const onPostgresJs =
+    client.getExecutor &&
+    (await (await import('./kysely-postgres-js.ts')).kyselyPostgresJsDriver(client, bridge));
+  return onPostgresJs ?? (await import('./kysely.ts')).kyselyDriver(bridge);
 }
 
 function isPostgresJs(client: Foreign): boolean {

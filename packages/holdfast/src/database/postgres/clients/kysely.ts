@@ -127,7 +127,7 @@ function listen(
   };
 }
 
-function checkedConnection(connection: Foreign, gate: StatementGate): object {
+export function checkedConnection(connection: Foreign, gate: StatementGate): object {
   const check = ({ sql }: Foreign): void => {
     const rejection = gate.checkStatement(sql);
     if (rejection) throw rejection;

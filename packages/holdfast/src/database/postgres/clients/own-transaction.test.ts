@@ -166,8 +166,8 @@ describe.skipIf(!hasPostgres)('`fence` in your own transaction', () => {
     await client.$extends({}).$transaction(fence);
   });
 
-  it("isn't recommended for postgres.js 3 by the error for Kysely on that driver", async () => {
-    const { client } = await open('Kysely on postgres.js 3');
+  it("isn't recommended for postgres.js 3 by the error for MikroORM on that driver", async () => {
+    const { client } = await open('MikroORM on postgres.js 3');
     await expect(createHoldfast(client, { locks: holdfast.locks })).rejects.toThrow(
       'only if it runs on pg or postgres.js 4',
     );

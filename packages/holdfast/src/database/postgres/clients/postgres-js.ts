@@ -7,12 +7,15 @@
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
-import { awaitEach } from '../../callback-hooks.ts';
+import { awaitEach, type CallbackHooks } from '../../callback-hooks.ts';
 import { endedError } from '../../errors.ts';
-import type { Wrap } from '../../orms/bridge.ts';
+import type { Transact } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { findServerError } from '../errors.ts';
 import type { Driver, StatementGate } from '../gate.ts';
+
+/** Calls `transact` with a library's transaction object, which sends its statements to `tx`. */
+type Wrap = (tx: Foreign, transact: Transact, gate: StatementGate) => Promise<unknown>;
 
 export function postgresJsDriver(
   sql: Foreign,
@@ -110,15 +113,16 @@ class GatedConnection {
       // The client sends a statement to roll back a failed savepoint, and that has to happen before
       // the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
-      const callback = (own: Foreign) =>
+      const callback = (own: Foreign, hooks?: CallbackHooks) =>
         this.#gate.lend({
           tx: own,
+          hooks,
           query,
           result,
           isBusy,
           finish: endSavepoints,
         });
-      await wrap(this.#checked(tx), callback).finally(endSavepoints);
+      await wrap(this.#checked(tx), callback, this.#gate).finally(endSavepoints);
       for (const text of closing) await query(text);
     } catch (error) {
       this.#failure = error;
@@ -203,6 +207,7 @@ class GatedConnection {
         this.#noticeLoss(error);
         reject(error);
       };
+      if (sent.cursorFn) this.#watchCursor(sent);
       if (rejection) reject(rejection);
       else send(sent);
       this.#gate.running.add(sent).catch(reject);
@@ -210,6 +215,22 @@ class GatedConnection {
     };
     query.handler = new Proxy(query.handler, { apply });
     return query;
+  }
+
+  /**
+   * Once a cursor's reader is done with a batch of rows, the client fetches the next batch or closes
+   * the cursor, even if the connection is gone. An iterator sets a new reader for each batch.
+   */
+  #watchCursor(query: Foreign): void {
+    let reader = query.cursorFn;
+    const read = (...args: unknown[]) =>
+      Promise.try(reader, ...args).finally(() => this.#hangIfClosed());
+    Object.defineProperty(query, 'cursorFn', {
+      get: () => read,
+      set: (next) => {
+        reader = next;
+      },
+    });
   }
 
   async #watchCopy(stream: Promise<NodeJS.ReadableStream>): Promise<void> {
