@@ -1,13 +1,17 @@
 /** Runs the database suite on PostgreSQL. */
 
 import { describe } from 'vitest';
-import { ORMS } from '#support/orms/clients.ts';
+import { ORMS, openPrisma8OnUrl } from '#support/orms/clients.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { runSuite } from './run.ts';
 import { startPostgresShop, toClients } from './sql.ts';
 
 describe.skipIf(!hasPostgres)('PostgreSQL', () => {
-  runSuite('PostgreSQL', startPostgresShop, toClients(ORMS));
+  runSuite(
+    'PostgreSQL',
+    startPostgresShop,
+    toClients({ ...ORMS, 'Prisma 8 on a URL': openPrisma8OnUrl }),
+  );
 });
 
 describe.skipIf(!hasPostgres)('PostgreSQL with locks in another backend', () => {

@@ -26,6 +26,7 @@ import {
   openSequelize,
   openTypeorm,
 } from './libraries.ts';
+import type { Prisma8Options } from './prisma-8.ts';
 
 export type Orm = Library<PostgresClient>;
 
@@ -43,6 +44,19 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
     nest: (tx, callback) => tx.transaction(callback),
     transact: (callback) => db.transaction(callback),
     close: () => db.$client.end(),
+  });
+}
+
+async function openPrisma8(options: Prisma8Options): Promise<Orm> {
+  const { createPrisma8, toPlan } = await import('./prisma-8.ts');
+  const db = createPrisma8(options);
+  return orm(db, {
+    find: (tx, seat) => tx.orm.public.Sale.where({ seat }).all(),
+    sell: (tx, sale) => tx.orm.public.Sale.create(sale),
+    raw: (tx, statement) => tx.execute(toPlan(tx, statement)),
+    nest: (tx, callback) => tx.transaction(callback),
+    transact: (callback) => db.transaction(callback),
+    close: () => db.close(),
   });
 }
 
@@ -116,6 +130,12 @@ export const ORMS: Readonly<Record<string, OpenOrm>> = {
   'Kysely on postgres.js 4': (url, max) => openKyselyOn(openPostgresJs4(url, max)),
   Knex: openKnex,
   Prisma: (connectionString, max) => openPrisma(new PrismaPg({ connectionString, max })),
+  // Pass a pool, because PgBouncer 1.18 rejects the connections that Prisma opens for a `url`.
+  async 'Prisma 8'(url, max) {
+    const pool = openPool(url, { max });
+    const opened = await openPrisma8({ pg: pool });
+    return { ...opened, close: () => opened.close().then(() => pool.end()) };
+  },
   TypeORM: openTypeorm,
   Sequelize: openSequelize,
   MikroORM: openMikroOrm,
@@ -128,6 +148,8 @@ export const POSTGRES_JS_ORMS: Readonly<Record<string, OpenOrm>> = {
   'MikroORM on postgres.js 4': (url, max) =>
     openMikroOrm(url, max, dialectOn(openPostgresJs4(url, max))),
 };
+
+export const openPrisma8OnUrl: OpenOrm = (url, max) => openPrisma8({ url, poolOptions: { max } });
 
 export const openDrizzleOnPostgresJs4: OpenOrm = (url, max) =>
   drizzleOrm(drizzleOnPostgresJs(openPostgresJs4(url, max) as never));

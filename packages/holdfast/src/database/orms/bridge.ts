@@ -64,7 +64,7 @@ export interface KyselyBridge extends Library {
 export type Bridge = (DriverBridge | KyselyBridge) & Checks;
 
 /**
- * The user's PostgreSQL or MySQL client. Plain drivers, Drizzle, and Prisma don't have a `Bridge`.
+ * The user's PostgreSQL or MySQL client. Plain drivers, Drizzle, and Prisma before version 8 don't have a `Bridge`.
  */
 export interface SqlClient {
   readonly client: Foreign;

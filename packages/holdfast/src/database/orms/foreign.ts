@@ -17,6 +17,17 @@ export function requireMembers(library: string, object: Foreign, paths: readonly
   if (missing) throw unsuitableLibrary(`${library} has no ${missing}`);
 }
 
+/** Replaces some of an object's methods while `step` runs. It must be synchronous, so that no other code calls them. */
+export function withMethods<T>(object: Foreign, methods: object, step: () => T): T {
+  const originals = Object.fromEntries(Object.keys(methods).map((name) => [name, object[name]]));
+  Object.assign(object, methods);
+  try {
+    return step();
+  } finally {
+    Object.assign(object, originals);
+  }
+}
+
 /**
  * Rethrows an error from startup. A `TypeError` becomes `unsupported`, because it means that the
  * library's internals have changed.

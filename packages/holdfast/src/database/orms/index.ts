@@ -65,6 +65,8 @@ async function recognize(client: Foreign): Promise<Bridge | undefined> {
   if ((client.em ?? client).transactional)
     return await (await import('./mikro-orm.ts')).mikroOrmBridge(client.em ?? client);
   if (client.getExecutor) return (await import('./kysely.ts')).kyselyBridge(client);
+  if (client.contract?.target === 'postgres' && client.runtime && client.connect)
+    return await (await import('./prisma-8.ts')).prisma8Bridge(client);
   if (client.client?.driverName) return (await import('./knex.ts')).knexBridge(client);
   return undefined;
 }

@@ -13,6 +13,8 @@ export function chooseSender(tx: Foreign): (text: string) => unknown {
   if (tx?.getExecutor) return (text) => tx.executeQuery(compile(text));
   if (tx?.sequelize)
     return async (text) => (await tx.sequelize.query(text, { transaction: tx }))[0];
+  // Prisma 8 returns every column undecoded if the statement doesn't declare its rows.
+  if (tx?.raw?.sql) return (text) => tx.query(tx.raw.sql([text]).affectedCount().build());
   if (tx?.raw) return (text) => tx.raw(text);
   if (typeof tx?.query === 'function') return (text) => (tx.promise?.() ?? tx).query(text);
   if (tx?.execute) return (text) => tx.execute(text);

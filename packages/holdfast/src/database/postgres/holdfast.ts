@@ -16,7 +16,7 @@ export interface PostgresHoldfastOptions extends HoldfastOptions {
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
   /**
    * How many of your pool's connections Holdfast can count on. It leaves two of them free. Set this if
-   * other code keeps more than one connection checked out, or if you use Kysely, which hides its pool.
+   * other code keeps more than one connection checked out, or if you use Kysely on `pg`, which hides its pool.
    * Defaults to the size that the client reports, or 10.
    */
   readonly poolSize?: number | undefined;

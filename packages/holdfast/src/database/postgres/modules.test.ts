@@ -7,7 +7,7 @@ const OPTIONAL = [
   /^follow\//,
   /^operator\//,
   /^jobs\/operator\/(?!on-demand)/,
-  /^database\/orms\/(knex|mikro-orm|sequelize|typeorm)/,
+  /^database\/orms\/(knex|mikro-orm|prisma-8|sequelize|typeorm)/,
   /^database\/postgres\/clients\/(kysely|postgres-js|prisma)/,
 ];
 

@@ -15,11 +15,12 @@ import type { Driver } from '../gate.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
 
 /**
- * A `pg` pool, a postgres.js `sql` instance, Drizzle for PostgreSQL, or another supported ORM or
+ * A `pg` pool, a postgres.js `sql` instance, Drizzle or Prisma 8 for PostgreSQL, or another supported ORM or
  * query builder.
  */
 export type PostgresClient =
   | OrmClient
+  | { contract: unknown; runtime: unknown; transaction: unknown }
   | { transaction: unknown; selectDistinctOn: unknown }
   | { begin: unknown; unsafe: unknown }
   | { connect: unknown; totalCount: number };

@@ -6,7 +6,7 @@
 
 import { HoldfastError } from '../../../model/errors.ts';
 import type { KyselyBridge } from '../../orms/bridge.ts';
-import type { Foreign } from '../../orms/foreign.ts';
+import { type Foreign, withMethods } from '../../orms/foreign.ts';
 import type { Driver } from '../gate.ts';
 import { checkedConnection } from './kysely.ts';
 import { postgresJsDriver } from './postgres-js.ts';
@@ -54,19 +54,15 @@ function poolOf({ unsafe }: Foreign): object {
 /**
  * Returns the first object with this key that `create` freezes, or an empty object. Kysely and its
  * dialects keep their settings in private fields, but their constructors pass them to
- * `Object.freeze` first. `create` must be synchronous, so that no other code sees our replacement.
+ * `Object.freeze` first.
  */
 function findFrozen(key: string, create: () => unknown): Foreign {
   const { freeze } = Object;
   const frozen: Foreign[] = [];
-  Reflect.set(Object, 'freeze', (object: object) => {
+  const record = (object: object) => {
     frozen.push(object);
     return freeze(object);
-  });
-  try {
-    create();
-  } finally {
-    Reflect.set(Object, 'freeze', freeze);
-  }
+  };
+  withMethods(Object, { freeze: record }, create);
   return frozen.find((object) => object?.[key]) ?? {};
 }

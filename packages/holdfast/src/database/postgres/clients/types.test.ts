@@ -1,5 +1,5 @@
 /**
- * Type tests, which are checked by the compiler. Prisma's types have to be generated, so
+ * Type tests, which are checked by the compiler. Prisma 7's types have to be generated, so
  * `prove orms` covers those.
  */
 import type { NodePgDatabase } from 'drizzle-orm/node-postgres';
@@ -9,6 +9,7 @@ import type { Kysely, Transaction } from 'kysely';
 import type pg from 'pg';
 import type postgres from 'postgres';
 import { expectTypeOf, it } from 'vitest';
+import type { Prisma8 } from '#support/orms/prisma-8.ts';
 import type { Holdfast, PostgresClient, TransactionOf } from '../index.ts';
 
 type Tables = { sales: { seat: string } };
@@ -25,6 +26,9 @@ it("the callback gets the client's own transaction type", () => {
   expectTypeOf<TransactionOf<OnPg>>().toEqualTypeOf<OfDrizzle<OnPg>>();
   type OnPostgresJs = PostgresJsDatabase<Tables>;
   expectTypeOf<TransactionOf<OnPostgresJs>>().toEqualTypeOf<OfDrizzle<OnPostgresJs>>();
+  type OfPrisma8 = Parameters<Parameters<Prisma8['transaction']>[0]>[0];
+  expectTypeOf<TransactionOf<Prisma8>>().toEqualTypeOf<OfPrisma8>();
+  expectTypeOf<OfPrisma8>().not.toExtend<PostgresClient>();
   expectTypeOf<pg.Client>().not.toExtend<PostgresClient>();
 });
 
