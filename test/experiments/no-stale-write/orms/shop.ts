@@ -44,7 +44,9 @@ export async function openShops(
 ): Promise<Shop[]> {
   const shops: Shop[] = [];
   for (const client of clients) {
-    for (const url of urls) {
+    // Behind PgBouncer, Kysely needs postgres.js 4. Version 3 either hangs without `fetch_types`, or
+    // crashes with it while the database is down.
+    for (const url of client === 'Kysely on postgres.js 3' ? urls.slice(0, 1) : urls) {
       // The pool needs four connections: one for the guarded transaction, one for its control, and
       // two that Holdfast keeps free.
       const orm = await clientsOf(url)[client]!(url, 4);
