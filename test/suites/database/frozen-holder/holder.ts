@@ -92,6 +92,9 @@ async function book({ setup, client, holdfast }: Shop, { seat, grant }: Booking)
     await whileTaken(sell);
     // Try again, in case the client only reconnects after a statement has failed.
     await attempt(sell);
+    // If a stale write has joined another request's transaction, returning now would roll that
+    // transaction back, and hide the write.
+    await awaitRequests().catch(finished.reject);
     finished.resolve();
   };
   const methods = {
