@@ -15,11 +15,12 @@ import type { Driver } from '../gate.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
 
 /**
- * A `pg` pool, a postgres.js `sql` instance, Drizzle for PostgreSQL, or another supported ORM or
+ * A `pg` pool, a postgres.js `sql` instance, Drizzle or Prisma 8 for PostgreSQL, or another supported ORM or
  * query builder.
  */
 export type PostgresClient =
   | OrmClient
+  | { contract: unknown; runtime: unknown; transaction: unknown }
   | { transaction: unknown; selectDistinctOn: unknown }
   | { begin: unknown; unsafe: unknown }
   | { connect: unknown; totalCount: number };
@@ -64,7 +65,10 @@ async function recognize(client: Foreign): Promise<Driver | undefined> {
   const bridge = await findBridge(client);
   if (bridge?.driver !== 'pg') return undefined;
   if ('acquire' in bridge) return bridgeDriver(bridge);
-  return (await import('./kysely.ts')).kyselyDriver(bridge);
+  const onPostgresJs =
+    client.getExecutor &&
+    (await (await import('./kysely-postgres-js.ts')).kyselyPostgresJsDriver(client, bridge));
+  return onPostgresJs ?? (await import('./kysely.ts')).kyselyDriver(bridge);
 }
 
 function isPostgresJs(client: Foreign): boolean {
