@@ -170,7 +170,10 @@ for (const { product, isSkipped } of listProducts()) {
       },
       {
         problem: 'has the wrong password',
-        edit: (url: string) => url.replace(/(:app)?@/, ':secret@'),
+        edit: (url: string) =>
+          // Without TLS, MySQL's driver needs this option to send a password at all.
+          url.replace(/(:app)?@/, ':secret@') +
+          (product === 'MySQL' ? '?allowPublicKeyRetrieval=true' : ''),
         code: 'unauthenticated',
         text: /denied|Authentication failed/,
       },

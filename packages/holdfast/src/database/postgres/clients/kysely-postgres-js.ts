@@ -1,7 +1,7 @@
 /**
  * Runs a Kysely transaction on postgres.js. `kysely-postgres-js` borrows its connections with
  * `sql.reserve`, which never reports a lost connection in postgres.js 3. So we start the transaction
- * with our own postgres.js driver, and put Kysely on top of it (ADR 260).
+ * with our own postgres.js driver, and put Kysely on top of it (ADR 258).
  */
 
 import { HoldfastError } from '../../../model/errors.ts';
