@@ -13,7 +13,6 @@ import {
   listProducts,
   startLockDatabase,
 } from '#support/servers/lock-databases.ts';
-import { startProxy } from '#support/servers/proxy.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import { command as doctor } from '../../packages/holdfast/src/cli/doctor/doctor.ts';
 import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
@@ -40,6 +39,16 @@ async function openLocks(url: string) {
   const locks = await connect(url, { log: nothing });
   onTestFinished(() => locks.close());
   return locks;
+}
+
+async function emptyLocks(url: string): Promise<void> {
+  if (url.startsWith('mysql:')) {
+    const pool = createPool(url);
+    await pool.query('truncate holdfast_locks').finally(() => pool.end());
+  } else {
+    await using client = new MongoClient(url);
+    await client.db().collection('holdfast_locks').deleteMany();
+  }
 }
 
 /** Takes a lock, makes a fenced write, and returns the token. */
@@ -122,18 +131,31 @@ for (const { product, isSkipped } of listProducts()) {
       expect(await burst(2_000, (at) => `seats/${at}`)).toHaveLength(2_000);
     }, 120_000);
 
-    test('close their connections once the client is idle, and let the process exit', async () => {
-      await using proxy = await startProxy(database.server.port);
-      const url = (await database.createDatabase()).replace(
-        `:${database.server.port}`,
-        `:${proxy.port}`,
-      );
+    test('let a process exit without closing its client', async () => {
+      const url = await database.createDatabase();
       const program = `import { connect } from 'holdfast';
         await (await connect(process.argv[1], { ttl: '3s' })).withLock('seat', () => console.log('ran'));`;
       const args = [...SOURCE_FLAGS, '--input-type=module', '--eval', program, url];
       expect((await promisify(execFile)(process.execPath, args, { timeout: 50_000 })).stdout).toBe(
         'ran\n',
       );
+    });
+
+    test('keep working in a new process after a cleanup has emptied only the lock table', async () => {
+      const url = await database.createDatabase();
+      const old = await openApp(url);
+      const token = await writeOnce(old);
+      await old.close();
+      await emptyLocks(url);
+      expect(await writeOnce(await openApp(url))).toBeGreaterThan(token);
+    });
+
+    test("are rejected if the application has been using another database's locks", async () => {
+      const [url, locks] = [await database.createDatabase(), await database.createDatabase()];
+      await writeOnce(await openApp(url, { locks }));
+      await expect(writeOnce(await openApp(url))).rejects.toMatchObject({
+        code: 'backend-mismatch',
+      });
     });
 
     test('survive a crash of the server', async () => {

@@ -66,7 +66,9 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
     await locks.acquire('held');
     await setFailPoint('alwaysOn');
     onTestFinished(async () => void (await setFailPoint('off')));
-    await expect(locks.acquire('other', { waitTimeout: '20s' })).rejects.toThrow();
+    // Each of these calls asks who holds the lock before it gives up, and then abandons that request.
+    for (let at = 0; at < 20; at++)
+      await expect(locks.acquire(`other/${at}`, { waitTimeout: 200 })).rejects.toThrow();
     await db.collection('sales').findOne({}, { timeoutMS: 2_000 });
     await setFailPoint('off');
   });

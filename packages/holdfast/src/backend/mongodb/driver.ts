@@ -62,15 +62,17 @@ export const COMMAND_SETTINGS = {
 /** Runs `hello` on the primary, or on `mongos` in a sharded cluster. */
 export function readHello(
   db: Db,
-): Promise<{ localTime: Date; setName?: string; me?: string; msg?: string }> {
+): Promise<{ localTime: Date; setName?: string; hosts?: string[]; me?: string; msg?: string }> {
   return db.admin().command({ hello: 1 }, COMMAND_SETTINGS);
 }
 
-/** Throws `unsupported` for a standalone server. */
-export async function checkTopology(db: Db): Promise<{ readonly isSharded: boolean }> {
-  const { setName, msg } = await readHello(db);
+/** Throws `unsupported` for a standalone server. `hosts` lists the members of a replica set. */
+export async function checkTopology(
+  db: Db,
+): Promise<{ readonly isSharded: boolean; readonly hosts: readonly string[] }> {
+  const { setName, msg, hosts = [] } = await readHello(db);
   const isSharded = msg === 'isdbgrid';
-  if (setName || isSharded) return { isSharded };
+  if (setName || isSharded) return { isSharded, hosts };
   const text =
     'This MongoDB server is standalone, but Holdfast needs a replica set. A single member is enough: start mongod with --replSet rs0, and run rs.initiate() once.';
   throw new HoldfastError('unsupported', text);

@@ -1,4 +1,5 @@
 /** Opens the lock backend for MongoDB, from a URL or from one of the application's clients. */
+import { systemClock } from '../../base/node/system.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 import type { Backend, OnRetry } from '../contract.ts';
@@ -32,7 +33,7 @@ export async function open(
     typeof target === 'string'
       ? await linkByUrl(target)
       : { getDb: () => target as Db, disconnect() {} };
-  return await openRows(new MongoRows(link), options, onRetry);
+  return await openRows(new MongoRows(link, options.clock ?? systemClock), options, onRetry);
 }
 
 /** An open `MongoClient` sends heartbeats and keeps the process alive, so we only have one while it's in use. */

@@ -8,7 +8,9 @@
  *
  *     { _id: 'locks', q: { 'qseats/7': VERSION + JSON }, d: { dSESSION: … }, due: { dSESSION: 1799… } }
  */
+import { type Clock, inBackground, waitAtMost } from '../../base/clock.ts';
 import { compareText } from '../../base/text.ts';
+import { ConcurrencyLimit, cancelledBy } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Properties } from '../contract.ts';
 import {
@@ -16,6 +18,7 @@ import {
   DUE_MAX,
   type Key,
   notInstalledError,
+  type Prepared,
   type Range,
   type Row,
   type RowQuery,
@@ -51,6 +54,8 @@ const LARGE_BYTES = 256 * 1_024;
 const FULL_BYTES = 8 * 2 ** 20;
 /** Without a majority of members, a request would otherwise keep its pooled connection indefinitely. */
 const WAIT_MS_MAX = 15_000;
+/** How many of the pool's connections our requests may occupy. It leaves room for renewals next to other calls. */
+const CONNECTIONS_MAX = 6;
 const SETTINGS = {
   ...COMMAND_SETTINGS,
   writeConcern: { w: 'majority', journal: true, wtimeoutMS: WAIT_MS_MAX },
@@ -62,31 +67,36 @@ export class MongoRows implements RowStore {
   readonly counters = 256;
   readonly #link: MongoLink;
 
-  constructor(link: MongoLink) {
+  readonly #clock: Clock;
+  readonly #requests = new ConcurrencyLimit(CONNECTIONS_MAX);
+
+  constructor(link: MongoLink, clock: Clock) {
     this.#link = link;
+    this.#clock = inBackground(clock);
   }
 
-  async prepare(mayCreate: boolean): Promise<string | undefined> {
+  async prepare(mayCreate: boolean): Promise<Prepared> {
     const db = this.#link.getDb();
     if (!mayCreate && !(await isInstalled(db))) throw notInstalledError();
-    await checkTopology(db).catch(fail);
+    const { hosts } = await checkTopology(db).catch(fail);
+    const location = `${hosts.toSorted()}/${db.databaseName}`;
     await this.#createDocument();
     const { sizeBytes = 0 } = (await this.#find({ sizeBytes: SIZE })) ?? {};
-    if (sizeBytes < LARGE_BYTES) return undefined;
-    return `The MongoDB document that stores all locks has grown to ${Math.round(sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
+    if (sizeBytes < LARGE_BYTES) return { location };
+    const warning = `The MongoDB document that stores all locks has grown to ${Math.round(sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
+    return { location, warning };
   }
 
-  async read(query: RowQuery): Promise<Snapshot> {
+  async read(query: RowQuery, signal: AbortSignal): Promise<Snapshot> {
     const projection = toProjection(query);
-    const found = await (query.mustBeLatest
-      ? this.#findLatest(projection)
-      : this.#find(projection));
+    const find = () => (query.mustBeLatest ? this.#findLatest(projection) : this.#find(projection));
+    const found = await this.#send(find, signal);
     if (found) return toSnapshot(query, found);
     await this.#createDocument();
     throw new HoldfastError('unavailable', `The document in ${LOCKS} had been deleted.`);
   }
 
-  async swap({ swaps, version }: Commit): Promise<boolean> {
+  async swap({ swaps, version }: Commit, signal: AbortSignal): Promise<boolean> {
     const $set: Record<string, unknown> = {};
     const $unset: Record<string, unknown> = {};
     const checks = swaps.map(({ key, expected = '', value, dueMs }) => {
@@ -97,11 +107,24 @@ export class MongoRows implements RowStore {
       return { $eq: [{ $substrBytes: [`$${path}`, 0, VERSION_LENGTH] }, { $literal: expected }] };
     });
     const filter = { _id, $expr: { $and: checks } };
-    return (await this.#locks.updateOne(filter, { $set, $unset }).catch(fail)).matchedCount > 0;
+    const update = () => this.#locks.updateOne(filter, { $set, $unset }).catch(fail);
+    return (await this.#send(update, signal)).matchedCount > 0;
   }
 
   disconnect(): void {
     this.#link.disconnect();
+  }
+
+  /**
+   * A request keeps its pooled connection even after its caller has given up, so it keeps its slot
+   * too. On a dead connection, the response never comes, which is why that wait has a limit.
+   */
+  async #send<T>(request: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    await this.#requests.enter(cancelledBy(signal));
+    const sending = Promise.try(request);
+    const leave = () => this.#requests.leave();
+    waitAtMost(this.#clock, WAIT_MS_MAX, sending).then(leave, leave);
+    return await sending;
   }
 
   get #locks(): Collection<Found> {

@@ -1,6 +1,7 @@
 /** Tests what's specific to keeping locks in MySQL and MariaDB. */
 import { cpSync, existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import knex from 'knex';
 import { Kysely, MysqlDialect } from 'kysely';
 import { createPool, type RowDataPacket } from 'mysql2/promise';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -173,6 +174,42 @@ describe.skipIf(!installed('mariadbd')).each(PRODUCTS)('%s', (product) => {
     await (await openLocks(url)).withLock('seat', nothing);
   });
 
+  test('fails instead of waiting if the table is dropped', async () => {
+    const { url, root } = await setUp();
+    const locks = await openLocks(url);
+    await root.query('drop table holdfast_locks');
+    await expect(locks.withLock('seat', nothing)).rejects.toThrow('has been dropped');
+  });
+
+  test("logs in with Knex's current password, instead of a pooled connection's old one", async () => {
+    const { url, root } = await setUp();
+    const { port, pathname } = new URL(url);
+    const [user, database] = [`knex${databases}`, pathname.slice(1)];
+    let password = 'first';
+    await root.query(
+      `create user ${user}@'127.0.0.1' identified by '${password}'; grant all on ${database}.* to ${user}@'127.0.0.1'`,
+    );
+    const settings = {
+      host: '127.0.0.1',
+      port: Number(port),
+      user,
+      database,
+      allowPublicKeyRetrieval: true,
+    };
+    const db = knex({
+      client: 'mysql2',
+      connection() {
+        const given = password;
+        return { ...settings, password, expirationChecker: () => password !== given };
+      },
+    });
+    onTestFinished(() => db.destroy());
+    await using holdfast = await createHoldfast(db);
+    password = 'second';
+    await root.query(`alter user ${user}@'127.0.0.1' identified by '${password}'`);
+    await holdfast.locks.withLock('seat', nothing);
+  });
+
   describe('with Kysely, which hides its pool', () => {
     async function openKysely(poolSize: number) {
       const { url } = await setUp();
@@ -184,6 +221,30 @@ describe.skipIf(!installed('mariadbd')).each(PRODUCTS)('%s', (product) => {
       onTestFinished(() => holdfast.close());
       return { url, pool, holdfast };
     }
+
+    test('takes its first lock while the application has every other connection', async () => {
+      const { pool, holdfast } = await openKysely(4);
+      const taking = Array.from({ length: 4 }, () => pool.getConnection());
+      await Promise.all(taking.slice(0, 3));
+      expect(await holdfast.locks.withLock('seat', () => 'ran', { waitTimeout: '10s' })).toBe(
+        'ran',
+      );
+      for (const taken of taking) (await taken).release();
+    });
+
+    test('keeps a lock when its connection is killed', async () => {
+      const { url, holdfast } = await openKysely(4);
+      const grant = await holdfast.locks.acquire('seat');
+      const root = openPool(server.url);
+      const find = 'select id from information_schema.processlist where db = ? and user = ?';
+      const [rows] = await root.query<RowDataPacket[]>(find, [
+        new URL(url).pathname.slice(1),
+        'shop',
+      ]);
+      for (const row of rows) await root.query(`kill ${Object.values(row)[0]}`);
+      await holdfast.locks.withLock('other', nothing);
+      expect(grant.held).toBe(true);
+    });
 
     test("gives its connection back with the application's settings when it closes", async () => {
       const { pool, holdfast } = await openKysely(2);

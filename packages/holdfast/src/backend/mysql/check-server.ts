@@ -45,7 +45,9 @@ function listProblems(isMariaDb: boolean): [condition: string, problem: string][
       `Holdfast can't store locks in a Galera cluster, because its nodes can return stale reads. ${ADVICE}`,
     ],
     [
-      `@@group_replication_group_name is not null and not @@group_replication_single_primary_mode`,
+      isMariaDb
+        ? 'false'
+        : `@@group_replication_group_name is not null and not @@group_replication_single_primary_mode`,
       `Holdfast can't store locks in a multi-primary replication group, because its members can return stale reads. ${ADVICE}`,
     ],
     [

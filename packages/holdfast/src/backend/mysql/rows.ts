@@ -9,6 +9,7 @@ import {
   DUE_MAX,
   type Key,
   notInstalledError,
+  type Prepared,
   type Range,
   type Row,
   type RowQuery,
@@ -23,7 +24,7 @@ import {
 } from './check-server.ts';
 import type { MysqlConnection } from './connection.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
-import { ALL_ROWS, decodeRow, encodeRowSql, type Query } from './sql.ts';
+import { ALL_ROWS, decodeRow, encodeRowSql, type Query, selectValue } from './sql.ts';
 import { FAILED_CHECK, isWrittenAsDeleted, swapSql } from './swap.ts';
 import {
   binary,
@@ -40,6 +41,7 @@ import {
 const NOW_MS = `timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) div 1000`;
 const PURGE = `delete from holdfast_locks where due_ms = ${DELETED} limit 10000`;
 const DELETES_PER_PURGE = 256;
+const NO_SUCH_TABLE = 1146;
 /** A failed version check, a deadlock, and a lock wait timeout. None of them changes anything. */
 const CONFLICTS = [FAILED_CHECK, 1213, 1205];
 
@@ -55,7 +57,7 @@ export class MysqlRows implements RowStore {
     this.#connection = connection;
   }
 
-  prepare(mayCreate: boolean, signal: AbortSignal): Promise<string | undefined> {
+  prepare(mayCreate: boolean, signal: AbortSignal): Promise<Prepared> {
     return this.#connection.use(async (query) => {
       if (!mayCreate && !(await isInstalled(query))) throw notInstalledError();
       const product = await identifyServer(query);
@@ -65,14 +67,17 @@ export class MysqlRows implements RowStore {
       await createTable(query);
       // A short-lived process might never delete enough rows to purge them later.
       await tryWrite(query, PURGE);
-      return await checkDurability(query);
+      const location = await selectValue(query, `concat_ws('/', ${parts}, database())`);
+      return { location, warning: await checkDurability(query) };
     }, signal);
   }
 
   read(rowQuery: RowQuery, signal: AbortSignal): Promise<Snapshot> {
     const text = readSql(rowQuery, this.#serverSql);
-    const read = async (query: Query) => toSnapshot((await query(text)).rows.map(decodeRow));
-    return this.#connection.use(read, signal);
+    return this.#connection.use(async (query) => {
+      const { rows } = await query(text).catch(explainMissingTable);
+      return toSnapshot(rows.map(decodeRow));
+    }, signal);
   }
 
   swap(commit: Commit, signal: AbortSignal): Promise<boolean> {
@@ -100,6 +105,14 @@ async function createTable(query: Query): Promise<void> {
   });
 }
 
+/** Creating the table again could break a restore that has just dropped it. */
+function explainMissingTable(cause: unknown): never {
+  if (findErrorNumber(cause) !== NO_SUCH_TABLE) throw cause;
+  const text =
+    'The holdfast_locks table has been dropped. Restore it, or restart this process to create a new one.';
+  throw new HoldfastError('not-found', text, { cause });
+}
+
 /** Returns false if the statement conflicted with another. */
 async function tryWrite(query: Query, text: string): Promise<boolean> {
   try {
@@ -107,7 +120,7 @@ async function tryWrite(query: Query, text: string): Promise<boolean> {
     return true;
   } catch (error) {
     if (CONFLICTS.includes(findErrorNumber(error))) return false;
-    throw error;
+    return explainMissingTable(error);
   }
 }
 

@@ -76,7 +76,9 @@ class Connection implements RowStore {
     this.#table = table;
   }
 
-  async prepare(): Promise<undefined> {}
+  async prepare() {
+    return { location: 'memory' };
+  }
 
   readonly read: RowStore['read'] = (...args) => {
     this.requests.push('read');
@@ -203,6 +205,28 @@ describe('a process that loses every race', () => {
     expect((await fast.backend.queues({ prefix: '', limit: 10 })).items).toEqual([]);
   });
 
+  test('still ends its session', async () => {
+    const { start } = setUp();
+    const [slow, fast] = [await start(), await start()];
+    const { id, send } = await openSession(slow.backend);
+    await send([{ type: 'request', id: 1, names: ['busy'], mode: 'shared', wait: true }]);
+    const rival = await openSession(fast.backend);
+    let races = 0;
+    slow.connection.beforeSwap = async () => {
+      if (++races > 20) throw new Error('The slow process is starving.');
+      const request = {
+        type: 'request',
+        id: races,
+        names: ['busy'],
+        mode: 'shared',
+        wait: true,
+      } as const;
+      await rival.send([request, { type: 'release', id: races }]);
+    };
+    await slow.backend.end(id);
+    expect((await fast.backend.queues({ exactly: ['busy'] })).items).toEqual([]);
+  });
+
   test('reports an unknown outcome if it gives up after posting its batch', async () => {
     const { start, table } = setUp();
     const [slow, other] = [await start(), await start()];
@@ -224,7 +248,10 @@ describe('a process that loses every race', () => {
 });
 
 describe('a burst of calls for one lock', () => {
-  test('runs in order without making the queue long', async () => {
+  test.each([
+    { kind: 'alone', namesOf: () => 'seat' },
+    { kind: 'with a second lock each', namesOf: (at: number) => [`customer/${at}`, 'seat'] },
+  ])('runs in order without making the queue long, $kind', async ({ namesOf }) => {
     const { start, table } = setUp();
     const { connection, locks } = await start();
     let longest = 0;
@@ -233,7 +260,7 @@ describe('a burst of calls for one lock', () => {
     };
     const order: number[] = [];
     const all = Array.from({ length: 1_000 }, (_, at) => at);
-    await Promise.all(all.map((at) => locks.withLock('seat', () => order.push(at))));
+    await Promise.all(all.map((at) => locks.withLock(namesOf(at), () => order.push(at))));
     expect(order).toEqual(all);
     expect(longest).toBeLessThanOrEqual(WAITERS_MAX + 1);
   });

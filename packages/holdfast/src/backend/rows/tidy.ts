@@ -9,11 +9,13 @@
  */
 import { tokenAfterLoss } from '../../model/new-epoch.ts';
 import type { Batch, SessionId } from '../contract.ts';
+import type { Calls } from '../database/protocol.ts';
 import type { Context } from './calls.ts';
 import type { Draft } from './draft.ts';
 import { applyBatch, endSession } from './sessions.ts';
 import {
   type Meta,
+  markExpired,
   readDeadline,
   readMeta,
   readStatus,
@@ -27,9 +29,14 @@ export function needsNewEpoch(draft: Draft): boolean {
   return draft.get<Meta>(META)?.server !== draft.snapshot.server;
 }
 
-export function postBatch(draft: Draft, batch: Batch): void {
-  draft.set(`b${batch.session}`, batch, draft.snapshot.nowMs);
-}
+/** How to post each call that can lose a race. Posting only writes a row of the caller's own. */
+export const POSTS: { readonly [T in keyof Calls]?: (request: Calls[T][0], draft: Draft) => void } =
+  {
+    apply: (batch, draft) => draft.set(`b${batch.session}`, batch, draft.snapshot.nowMs),
+    end({ session }, draft) {
+      if (readDeadline(draft, session)) markExpired(draft, session);
+    },
+  };
 
 /** Does as much as fits in one commit. Returns whether there may be more to do. */
 export function tidy(draft: Draft, context: Context): boolean {
@@ -48,8 +55,7 @@ export function tidy(draft: Draft, context: Context): boolean {
   return due.length === DUE_MAX;
 }
 
-/** If the store was emptied while this process was running, it gets its old backend ID back. */
-export function startEpoch(draft: Draft, { id, backendId = id }: Context): void {
+export function startEpoch(draft: Draft, { id, backendId }: Context): void {
   const { nowMs, server } = draft.snapshot;
   const meta: Meta = {
     backendId: readMeta(draft).backendId || backendId,

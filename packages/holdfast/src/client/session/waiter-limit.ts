@@ -1,30 +1,42 @@
 /** Keeps a burst of calls for one lock in memory, on backends where a long queue is slow. */
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 
+/** Waits for `room`, or rejects to give up. */
+type Wait = (room: Promise<void>) => Promise<void>;
+
 export class WaiterLimit {
   readonly #max: number;
-  readonly #byNames = new Map<string, ConcurrencyLimit>();
+  readonly #byName = new Map<string, ConcurrencyLimit>();
 
   constructor(max: number) {
     this.#max = max;
   }
 
   /**
-   * Resolves once the caller may join the backend's queue. Call the returned function when the
-   * request is no longer waiting. If there's no room yet, this calls `wait`, which can reject to
-   * give up.
+   * Resolves once the caller may join the backend's queues for all these names. Call the returned
+   * function when the request is no longer waiting.
    */
-  async enter(
-    names: readonly string[],
-    wait: (room: Promise<void>) => Promise<void>,
-  ): Promise<() => void> {
-    const key = names.join('\0');
-    const limit = this.#byNames.get(key) ?? new ConcurrencyLimit(this.#max);
-    this.#byNames.set(key, limit);
+  async enter(names: readonly string[], wait: Wait): Promise<() => void> {
+    const entered: string[] = [];
     const leave = (): void => {
-      limit.leave();
-      if (limit.isIdle) this.#byNames.delete(key);
+      for (const name of entered) this.#leave(name);
     };
+    try {
+      // Every call enters in the same order, so two calls never wait for each other's room.
+      for (const name of names.toSorted()) {
+        await this.#enter(name, wait);
+        entered.push(name);
+      }
+      return leave;
+    } catch (error) {
+      leave();
+      throw error;
+    }
+  }
+
+  async #enter(name: string, wait: Wait): Promise<void> {
+    const limit = this.#byName.get(name) ?? new ConcurrencyLimit(this.#max);
+    this.#byName.set(name, limit);
     let cancel = (_error: unknown): void => {};
     const room = limit.enter((fail) => {
       cancel = fail;
@@ -32,12 +44,20 @@ export class WaiterLimit {
     });
     try {
       if (room) await wait(room);
-      return leave;
     } catch (error) {
       cancel(error);
       // The call may have been let in just as it gave up.
-      room?.then(leave, () => {});
+      room?.then(
+        () => this.#leave(name),
+        () => {},
+      );
       throw error;
     }
+  }
+
+  #leave(name: string): void {
+    const limit = this.#byName.get(name)!;
+    limit.leave();
+    if (limit.isIdle) this.#byName.delete(name);
   }
 }

@@ -5,54 +5,50 @@
 import type { Connect } from '../../backend/mysql/connect.ts';
 import { databaseError } from '../../backend/mysql/errors.ts';
 import { isInstalled, PROPERTIES } from '../../backend/mysql/table.ts';
-import { URL_OPTIONS } from '../../backend/rows/open.ts';
-import { endOf } from '../../base/abort.ts';
-import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { type RowOptions, URL_OPTIONS } from '../../backend/rows/open.ts';
+import { waitAtMost } from '../../base/clock.ts';
+import { CLEANUP_MS_MAX } from '../../client/serverless.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
-import type { Driver, Server } from './driver.ts';
-import { Session } from './store.ts';
+import type { Server } from './driver.ts';
+import { Reservation } from './reservation.ts';
 
-export function storeLocks(
-  server: Server,
-  poolSize: number,
-): Pick<BuiltInAdapter<unknown>, 'defaultBackend' | 'hasBackend'> {
-  const { driver } = server;
-  async function open(options: object) {
-    checkOptions(options, URL_OPTIONS);
-    if (!driver.connect && poolSize < 2)
-      throw invalidArgument(
-        'With Kysely or Prisma, locks need one pooled connection to themselves. Use a larger pool and `poolSize`, or set `locks` to your mysql:// URL.',
-      );
-    const { openWith } = await import('../../backend/mysql/open.ts');
-    return await openWith(driver.connect ?? reserveConnection(server), options);
-  }
+type Additions = Pick<
+  BuiltInAdapter<unknown>,
+  'poolSize' | 'defaultBackend' | 'hasBackend' | 'close'
+>;
+
+/** Returns the adapter's members for the default backend. `poolSize` is what the backend leaves for the guard. */
+export async function storeLocks(server: Server, poolSize: number): Promise<Additions> {
+  const { driver, clock } = server;
+  const hasBackend = () => driver.borrow(({ query }) => isInstalled(query)).catch(fail);
+  if (driver.connect || poolSize < 2)
+    return { poolSize, hasBackend, defaultBackend: backendOn(driver.connect) };
+  const reservation = new Reservation(server);
+  await reservation.take().catch(fail);
   return {
-    defaultBackend: { properties: PROPERTIES, open },
-    hasBackend: () =>
-      driver
-        .borrow(({ query }) => isInstalled(query))
-        .catch((error) => Promise.reject(databaseError(error))),
+    poolSize: poolSize - 1,
+    hasBackend,
+    defaultBackend: backendOn(reservation.connect),
+    close: () => waitAtMost(clock, CLEANUP_MS_MAX, reservation.release()),
   };
 }
 
-/** Returns how many pooled connections are left for everything but the lock backend. */
-export function countUnreserved(driver: Driver, poolSize: number): number {
-  return driver.connect || poolSize < 2 ? poolSize : poolSize - 1;
+function backendOn(connect: Connect | undefined): NonNullable<Additions['defaultBackend']> {
+  return {
+    properties: PROPERTIES,
+    async open(options) {
+      checkOptions<RowOptions>(options, URL_OPTIONS);
+      if (!connect)
+        throw invalidArgument(
+          'With Kysely or Prisma, locks need one pooled connection to themselves. Use a larger pool and `poolSize`, or set `locks` to your mysql:// URL.',
+        );
+      return await (await import('../../backend/mysql/open.ts')).openWith(connect, options);
+    },
+  };
 }
 
-/** Kysely and Prisma hide their settings, so we keep one of their pooled connections instead of opening our own. */
-function reserveConnection(server: Server): Connect {
-  return (signal) =>
-    new Promise((resolve, reject) => {
-      const borrowing = server.driver.borrow(async (connection) => {
-        const session = new Session(server, connection);
-        const turns = new ConcurrencyLimit(1);
-        resolve((text) => turns.run(() => session.use((query) => query(text)), signal));
-        await new Promise<void>((release) => endOf({ signal }).onEnd(release));
-        await session.end();
-      });
-      borrowing.catch(reject);
-    });
+function fail(error: unknown): never {
+  throw databaseError(error);
 }

@@ -97,5 +97,8 @@ function ensureEmpty(path: string): void {
 }
 
 function notFound(path: string): HoldfastError {
-  return new HoldfastError('not-found', `There is no store at ${path}. Check the path.`);
+  return new HoldfastError(
+    'not-found',
+    `There is no store at ${path}. Check the path, or restart this process if the store was deleted while it was running.`,
+  );
 }

@@ -57,6 +57,7 @@ function poolOf({ unsafe }: Foreign): object {
  * `Object.freeze` first.
  */
 function findFrozen(key: string, create: () => unknown): Foreign {
+  if (Object.isFrozen(Object)) return {};
   const { freeze } = Object;
   const frozen: Foreign[] = [];
   const record = (object: object) => {
