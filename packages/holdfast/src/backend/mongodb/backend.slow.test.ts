@@ -66,9 +66,10 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
     await locks.acquire('held');
     await setFailPoint('alwaysOn');
     onTestFinished(async () => void (await setFailPoint('off')));
-    // Each of these calls asks who holds the lock before it gives up, and then abandons that request.
-    for (let at = 0; at < 20; at++)
-      await expect(locks.acquire(`other/${at}`, { waitTimeout: 200 })).rejects.toThrow();
+    for (let at = 0; at < 20; at++) {
+      const abandoned = locks.backend.queues({ exactly: ['held'] }, AbortSignal.timeout(100));
+      await expect(abandoned).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    }
     await db.collection('sales').findOne({}, { timeoutMS: 2_000 });
     await setFailPoint('off');
   });

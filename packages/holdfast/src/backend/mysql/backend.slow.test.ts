@@ -205,6 +205,8 @@ describe.skipIf(!installed('mariadbd')).each(PRODUCTS)('%s', (product) => {
     });
     onTestFinished(() => db.destroy());
     await using holdfast = await createHoldfast(db);
+    await holdfast.locks.withLock('seat', nothing);
+    holdfast.locks.backend.disconnect!();
     password = 'second';
     await root.query(`alter user ${user}@'127.0.0.1' identified by '${password}'`);
     await holdfast.locks.withLock('seat', nothing);
