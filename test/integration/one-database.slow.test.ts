@@ -29,7 +29,7 @@ const FREEZE = `
       console.log('Freezing');
       process.kill(process.pid, 'SIGSTOP');
       const late = holdfast.withFence(grant, (tx) => record(tx, 'late', token), { lock: 'poller' });
-      console.log('Late write:', await late.then(() => 'accepted', (error) => error.code));
+      console.log('Stale write:', await late.then(() => 'accepted', (error) => error.code));
     }
     await sleep(1000);`;
 const ON_SIGNAL =
@@ -53,7 +53,7 @@ for (const { product, isSkipped } of listProducts()) {
     }, 300_000);
     afterAll(() => database?.stop());
 
-    test('replaces a frozen leader, rejects its late write, and commits its job and each report once', async () => {
+    test('replaces a frozen leader, rejects its stale write, and commits its job and each report once', async () => {
       const [cwd, url] = [temporaryDirectory(), await database.createDatabase()];
       await installPacked(cwd, QUICK_START_PACKAGES);
       const program = replaceOnce(portQuickStart(database.store), 'await sleep(1000);', FREEZE);
@@ -69,7 +69,7 @@ for (const { product, isSkipped } of listProducts()) {
       await second.printed('Leading');
       expect(performance.now() - frozenAtMs).toBeLessThan(TTL_MS_DEFAULT + 2_000);
       first.child.kill('SIGCONT');
-      await first.printed('Late write: stale-token');
+      await first.printed('Stale write: stale-token');
 
       const valuesOf = async (wanted: string) =>
         (await readActivity(url)).filter(({ kind }) => kind === wanted).map(({ value }) => value);

@@ -50,7 +50,7 @@ export async function freezeMidRequest(scene: Scene, share: number): Promise<num
   child.kill('SIGCONT');
   await pause(TTL_MS);
   const grant = await acquiring;
-  assert(grant.held && !isChildHolding, 'the late write took the lock');
+  assert(grant.held && !isChildHolding, 'the delayed write took the lock');
   await grant.release();
   await measure(childHolds);
   return ms;

@@ -10,7 +10,7 @@ export const PROPERTIES: Properties = {
   name: 'mongodb',
   allowsPermanentRecords: false,
   permanentRecordsProblem:
-    'MongoDB keeps all locks in one document, which has no room for permanent data. Keep this data in a collection of your own instead.',
+    'MongoDB keeps all locks in one document, which has no room for permanent data. Keep this data in one of your own collections instead.',
   waitersMax: WAITERS_MAX,
 };
 

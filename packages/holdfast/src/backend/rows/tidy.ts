@@ -3,7 +3,7 @@
  * itself: starting a new epoch, ending expired sessions, and applying posted batches.
  *
  * A slow or distant process could lose every race for a busy lock's row. So a batch that keeps
- * conflicting is *posted* in a row of its own, and the processes that were beating it apply it
+ * conflicting is *posted* in a separate row, and the processes that were beating it apply it
  * before their own batches. Its owner then finds the results in its session, as it would after a
  * lost response.
  */
