@@ -53,7 +53,7 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Examples that can't succeed here, because they use a made-up token or network address. */
-const FICTIONAL = ['--token 33', '--address', '--database'];
+const FICTIONAL = ['--token 33', '--address', '--database', 'mysql://'];
 /** These need a database, so `cli/jobs.slow.test.ts` runs them. */
 const DATABASE_SCHEDULES = ['cron history', 'cron run', 'cron pause', 'cron resume'];
 

@@ -306,7 +306,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect((await holdfast('lock who seats')).out).toContain('holds');
     expect(await holdfast('lock who other')).toEqual(failed(EXIT.free, 'is free in postgres'));
     await poll(async () => (await ask(db.console(MOUNT), 'overview')).text).toContain('"held":1');
-    setEnv('DATABASE_URL', 'mysql://app@db/shop');
+    setEnv('DATABASE_URL', 'sqlite:shop.db');
     expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, '--url'));
   });
 
