@@ -34,9 +34,10 @@ export const URL_OPTIONS: OptionNames<RowOptions> = {
 
 export async function openRows(
   store: RowStore,
-  { create = true, clock = systemClock, random = systemRandom, signal }: RowOptions,
+  options: RowOptions,
   onRetry?: OnRetry,
 ): Promise<Backend> {
+  const { create = true, clock = systemClock, random = systemRandom, signal } = options;
   const database = new RowDatabase(store, { clock, random });
   try {
     const open = () => database.open(create, signal);
