@@ -121,6 +121,26 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     );
   });
 
+  test.each([
+    { behavior: 'one lock starts over', count: 1, attempts: 2 },
+    { behavior: '1,000 locks keeps waiting', count: 1_000, attempts: 1 },
+  ])(
+    'a call with $behavior if its transaction takes six seconds to open',
+    async ({ count, attempts }) => {
+      const { holdfast, open, good } = await start();
+      await holdfast.withLock('pin', write('pinned'));
+      const [clock, transactions] = [new ManualClock(), new Set<Sql>()];
+      const lockMark: typeof good.lockMark = (tx, key) => {
+        if (transactions.size === 0) clock.advance(6_000);
+        transactions.add(tx);
+        return good.lockMark(tx, key);
+      };
+      const names = Array.from({ length: count }, (_, at) => `seats/${at}`);
+      await open({ clock }, { lockMark }).withLock(names, write('new'));
+      expect(transactions.size).toBe(attempts);
+    },
+  );
+
   test('withIdempotencyKey, effects, jobs, and schedules fail with an error that names the supported databases', async () => {
     const { holdfast } = await start();
     for (const call of [
