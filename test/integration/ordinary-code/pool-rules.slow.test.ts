@@ -46,6 +46,8 @@ function addFaults(pool: pg.Pool) {
         const { onSent } = silenced;
         silenced = undefined;
         return Reflect.apply(query, self, args).then(() => {
+          // A silent connection wouldn't deliver the server's idle timeout error either.
+          client.removeAllListeners('error').on('error', () => {});
           onSent();
           return NEVER;
         });
