@@ -57,6 +57,7 @@ const ALONE = [
  * busy machine. They run one file at a time, after all the others.
  */
 const REAL_TIME = [
+  'packages/etcd/src/backend/primitives.slow.test.ts',
   'packages/etcd/src/client/channel.slow.test.ts',
   'packages/holdfast/src/backend/database/notifications.test.ts',
   'packages/holdfast/src/backend/directory/{conformance,unresponsive-owner}.slow.test.ts',
@@ -76,7 +77,7 @@ const REAL_TIME = [
   'test/integration/one-database.slow.test.ts',
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
-  'test/suites/database/frozen-holder.slow.test.ts',
+  'test/suites/database/{exhausted-pool,frozen-holder}.slow.test.ts',
   // When MongoDB is short of CPU time, it can stall all writes for longer than a job's lease.
   'test/suites/jobs/bursts.slow.test.ts',
 ];

@@ -62,12 +62,19 @@ export function runSuite(
   clients: Readonly<Record<string, OpenClient>>,
 ): void {
   let world: World;
+  const opened = new Map<string, DatabaseClient>();
   const cleanUps: (() => unknown)[] = [];
 
   beforeAll(async () => {
     const directory = freshDirectory('locks');
     const server = await start();
     cleanUps.push(() => rmSync(directory, { recursive: true }), server.stop);
+    // Loading an ORM blocks the event loop, so do that before any case holds a lock.
+    for (const [name, open] of Object.entries(clients)) {
+      const client = await open(server.url, POOL_SIZE);
+      opened.set(name, client);
+      cleanUps.push(() => opened.has(name) && client.close());
+    }
     const locksUrl = server.locks ?? directory;
     const [locks, second] = [
       await connect(locksUrl, { log: nothing }),
@@ -82,15 +89,16 @@ export function runSuite(
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
   });
 
-  describe.concurrent.each(Object.entries(clients))('with %s', (name, open) => {
+  describe.concurrent.each(Object.keys(clients))('with %s', (name) => {
     const tracksChanges = /typeorm|nestjs|sequelize|mikro|mongoose|adapter/i.test(name);
     const lacks = (need: Feature) =>
       LACKS[need].some((one) => one === database || name.includes(one));
     const traits = { tracksChanges, canJoin: !lacks('joining a lock') };
     let own: Process;
     beforeAll(async () => {
-      const { locks, server } = world;
-      const client = await open(server.url, POOL_SIZE);
+      const { locks } = world;
+      const client = opened.get(name)!;
+      opened.delete(name);
       own = { locks, client, holdfast: await client.guard({ locks }) };
       return () => own.holdfast.close().then(client.close);
     });
