@@ -28,6 +28,6 @@ jobs:
       - run: for guard in http stream cache; do npm run prove -- paused-holder --guard $guard; done
       - run: for name in postgres redis etcd; do npm run prove -- conformance --backend $name; done
       - run: npm run newer-etcd
-      - run: HOLDFAST_TEST_LONG=1 npm test -- --all primitives.slow costs.slow backend/mysql rows/conformance locks-in-the-database one-database
+      - run: HOLDFAST_TEST_LONG=1 npm test -- --all primitives.slow costs.slow backend/mysql backend/mongodb rows/conformance locks-in-the-database one-database
       # Only checks that each benchmark still runs. Exit code 2 means that it missed a speed target.
       - run: for file in bench/*.ts; do npm run bench -- $(basename $file .ts) --quick || [ $? = 2 ]; done

@@ -1,4 +1,5 @@
 /** Tests what's specific to keeping locks in MongoDB. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { MongoClient } from 'mongodb';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { runCommand } from '#support/commands.ts';
@@ -51,6 +52,14 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
     await holdfast.withLock('seat', nothing);
     for (const collection of await db.collections()) await collection.deleteMany();
     expect(await holdfast.withLock('seat', () => 'ran')).toBe('ran');
+  });
+
+  test('can be set up by many processes at once', async () => {
+    const url = createUrl();
+    const clients = await Promise.all(Array.from({ length: 8 }, () => connect(url)));
+    const statuses = await Promise.all(clients.map(({ backend }) => backend.status()));
+    await Promise.all(clients.map((locks) => locks.close()));
+    expect(new Set(statuses.map(({ epoch }) => epoch)).size).toBe(1);
   });
 
   test('need a database rather than a client', async () => {
@@ -134,4 +143,21 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
     }
     expect(await counters.countDocuments()).toBe(2);
   }, 300_000);
+
+  test.skipIf(!process.env.HOLDFAST_TEST_LONG)(
+    'stay held through the election after a crash if their TTL is 30 seconds',
+    async () => {
+      const cluster = await startMongoCluster({
+        cleanup: (step) => onTestFinished(async () => void (await step())),
+      });
+      await using locks = await connect(cluster.url, { log: nothing, ttl: '30s' });
+      const grant = await locks.acquire('seat');
+      // The worst time for a crash is just before a renewal.
+      await sleep(9_000);
+      await cluster.killPrimary();
+      await sleep(35_000);
+      grant.ensureHeld();
+    },
+    300_000,
+  );
 });

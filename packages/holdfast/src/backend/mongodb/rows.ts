@@ -29,6 +29,7 @@ import {
 import { isInstalled, LOCKS, PROPERTIES } from './collection.ts';
 import { COMMAND_SETTINGS, type Collection, checkTopology, type Db } from './driver.ts';
 import { CODES, hasCode, storeError } from './errors.ts';
+import { failingStuckWrites } from './stuck-writes.ts';
 
 export interface MongoLink {
   getDb(): Db;
@@ -66,7 +67,6 @@ export class MongoRows implements RowStore {
   /** Every request gets slower as the document grows, so there can't be many counters. */
   readonly counters = 256;
   readonly #link: MongoLink;
-
   readonly #clock: Clock;
   readonly #requests = new ConcurrencyLimit(CONNECTIONS_MAX);
 
@@ -75,13 +75,12 @@ export class MongoRows implements RowStore {
     this.#clock = inBackground(clock);
   }
 
-  async prepare(mayCreate: boolean): Promise<Prepared> {
+  async prepare(mayCreate: boolean, signal: AbortSignal): Promise<Prepared> {
     const db = this.#link.getDb();
     if (!mayCreate && !(await isInstalled(db))) throw notInstalledError();
     const { hosts } = await checkTopology(db).catch(fail);
     const location = `${hosts.toSorted()}/${db.databaseName}`;
-    await this.#createDocument();
-    const { sizeBytes = 0 } = (await this.#find({ sizeBytes: SIZE })) ?? {};
+    const { sizeBytes } = await this.#send(() => this.#findLatest({ sizeBytes: SIZE }), signal);
     if (sizeBytes < LARGE_BYTES) return { location };
     const warning = `The MongoDB document that stores all locks has grown to ${Math.round(sizeBytes / 1_024)} KiB. Every lock gets slower as it grows, so hold fewer than about 1,000 locks at once, or keep them in Redis.`;
     return { location, warning };
@@ -89,11 +88,9 @@ export class MongoRows implements RowStore {
 
   async read(query: RowQuery, signal: AbortSignal): Promise<Snapshot> {
     const projection = toProjection(query);
-    const find = () => (query.mustBeLatest ? this.#findLatest(projection) : this.#find(projection));
-    const found = await this.#send(find, signal);
-    if (found) return toSnapshot(query, found);
-    await this.#createDocument();
-    throw new HoldfastError('unavailable', `The document in ${LOCKS} had been deleted.`);
+    const find = async () =>
+      (!query.mustBeLatest && (await this.#find(projection))) || this.#findLatest(projection);
+    return toSnapshot(query, await this.#send(find, signal));
   }
 
   async swap({ swaps, version }: Commit, signal: AbortSignal): Promise<boolean> {
@@ -107,7 +104,7 @@ export class MongoRows implements RowStore {
       return { $eq: [{ $substrBytes: [`$${path}`, 0, VERSION_LENGTH] }, { $literal: expected }] };
     });
     const filter = { _id, $expr: { $and: checks } };
-    const update = () => this.#locks.updateOne(filter, { $set, $unset }).catch(fail);
+    const update = () => this.#locks.updateOne(filter, { $set, $unset });
     return (await this.#send(update, signal)).matchedCount > 0;
   }
 
@@ -121,10 +118,10 @@ export class MongoRows implements RowStore {
    */
   async #send<T>(request: () => Promise<T>, signal: AbortSignal): Promise<T> {
     await this.#requests.enter(cancelledBy(signal));
-    const sending = Promise.try(request);
+    const sending = Promise.try(() => failingStuckWrites(this.#link.getDb(), request));
     const leave = () => this.#requests.leave();
     waitAtMost(this.#clock, WAIT_MS_MAX, sending).then(leave, leave);
-    return await sending;
+    return await sending.catch(fail);
   }
 
   get #locks(): Collection<Found> {
@@ -133,26 +130,17 @@ export class MongoRows implements RowStore {
 
   #find(projection: object): Promise<Found | null> {
     const options = { projection, readConcern: { level: 'majority' }, maxTimeMS: WAIT_MS_MAX };
-    return this.#locks.findOne({ _id }, options).catch(fail);
+    return this.#locks.findOne({ _id }, options);
   }
 
   /**
    * Reads as part of a write, which only the real primary can get acknowledged. The `linearizable`
-   * read concern does the same, but waits up to 100 ms for the next journal flush.
+   * read concern does the same, but waits up to 100 ms for the next journal flush. The write
+   * also creates the document if it's missing.
    */
-  #findLatest(projection: object): Promise<Found | null> {
-    return this.#locks
-      .findOneAndUpdate({ _id }, { $inc: { reads: 1 } }, { projection })
-      .catch(fail);
-  }
-
-  async #createDocument(): Promise<void> {
-    try {
-      await this.#locks.updateOne({ _id }, { $setOnInsert: { _id } }, { upsert: true });
-    } catch (error) {
-      // A duplicate key means that another process has just created the document.
-      if (!hasCode(error, CODES.duplicateKey)) fail(error);
-    }
+  async #findLatest(projection: object): Promise<Found> {
+    const options = { projection, upsert: true, returnDocument: 'after', maxTimeMS: WAIT_MS_MAX };
+    return (await this.#locks.findOneAndUpdate({ _id }, { $inc: { reads: 1 } }, options))!;
   }
 }
 

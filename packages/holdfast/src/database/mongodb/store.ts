@@ -10,6 +10,7 @@ import {
   type Session,
 } from '../../backend/mongodb/driver.ts';
 import { storeError } from '../../backend/mongodb/errors.ts';
+import { failingStuckWrites } from '../../backend/mongodb/stuck-writes.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Run, Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
@@ -24,7 +25,6 @@ import {
   type TableStatement,
 } from './job-statements.ts';
 import { requireTransaction } from './session.ts';
-import { failingStuckWrites } from './stuck-writes.ts';
 
 /** Anything written or read with these settings survives a failover. */
 const DURABLE = {

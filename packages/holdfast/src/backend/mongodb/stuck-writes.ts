@@ -3,9 +3,8 @@
  * event, it waits forever for a `drain` event. So when a server restarts, a callback can hang and keep its lock or its job.
  */
 
-import type { Db } from '../../backend/mongodb/driver.ts';
 import { realClock } from '../../base/node/system.ts';
-import type { Foreign } from '../orms/foreign.ts';
+import type { Db } from './driver.ts';
 
 const CHECK_EVERY_MS = 1_000;
 
@@ -28,8 +27,8 @@ export async function failingStuckWrites<T>(db: Db, operations: () => Promise<T>
  * Emits the `drain` event that the driver is waiting for, which makes it notice that the connection
  * is closed. If the driver's internals change, this does nothing.
  */
-function wakeClosedConnections(client: Foreign): void {
-  for (const server of client.topology?.s?.servers?.values?.() ?? [])
+function wakeClosedConnections(client: object): void {
+  for (const server of Object(client).topology?.s?.servers?.values?.() ?? [])
     for (const connection of server.pool?.checkedOutConnections ?? [])
       if (connection.closed) connection.socket?.emit('drain');
 }
