@@ -46,12 +46,6 @@ const BACKENDS: Readonly<Record<string, () => Promise<unknown>>> = {
   'rediss+sentinel': () => import('./redis/open.ts'),
 };
 
-const DATABASE_PORTS: Readonly<Record<string, string>> = {
-  3306: 'mysql',
-  5432: 'postgres',
-  27017: 'mongodb',
-};
-
 /**
  * Opens the backend for a URL such as `file:./path` (or just `./path`), `memory:`,
  * `etcd://a:2379,b:2379`, `postgres://…`, `mysql://…`, `mongodb://…`, or `redis://…`. You can also
@@ -96,9 +90,11 @@ function adviseUrl(scheme: string, url: string): string {
 
 /** Guesses which backend an address such as `localhost:6379` refers to, going by its port. */
 function guessUrl(address: string): string | undefined {
-  const [, tls = '', server, port = ''] =
+  const [, tls = '', server, port] =
     /^(?:http(s?):\/\/)?([^/:]+(?::(\d+))?)\/?$/i.exec(address) ?? [];
-  if (port in DATABASE_PORTS) return `${DATABASE_PORTS[port]}://${server}`;
+  if (port === '3306') return `mysql://${server}/DATABASE`;
+  if (port === '5432') return `postgres://${server}`;
+  if (port === '27017') return `mongodb://${server}/DATABASE`;
   return server && `${port === '6379' ? 'redis' : 'etcd'}${tls}://${server}`;
 }
 

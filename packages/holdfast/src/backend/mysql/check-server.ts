@@ -8,7 +8,7 @@ export interface Product {
   readonly isMariaDb: boolean;
 }
 
-/** MariaDB 12 turned `read_only` into a name, such as `OFF`. */
+/** Accepts `read_only` as either a number or a name, such as `OFF`. */
 export const READ_ONLY_SQL = `concat(@@read_only) not in ('0', 'OFF')`;
 /** An unknown variable, a table that the user can't read, and a missing table. */
 const UNREADABLE = [1193, 1142, 1146];
@@ -45,9 +45,7 @@ function listProblems(isMariaDb: boolean): [condition: string, problem: string][
       `Holdfast can't store locks in a Galera cluster, because its nodes can return stale reads. ${ADVICE}`,
     ],
     [
-      isMariaDb
-        ? 'false'
-        : `@@group_replication_group_name is not null and not @@group_replication_single_primary_mode`,
+      '@@group_replication_group_name is not null and not @@group_replication_single_primary_mode',
       `Holdfast can't store locks in a multi-primary replication group, because its members can return stale reads. ${ADVICE}`,
     ],
     [

@@ -66,7 +66,7 @@ export class MysqlRows implements RowStore {
       await ensureOnlyPrimary(query, product);
       await createTable(query);
       // A short-lived process might never delete enough rows to purge them later.
-      await tryWrite(query, PURGE);
+      if (mayCreate) await tryWrite(query, PURGE);
       const location = await selectValue(query, `concat_ws('/', ${parts}, database())`);
       return { location, warning: await checkDurability(query) };
     }, signal);

@@ -15,7 +15,7 @@ import { isDirectory, isEtcd, isMysqlOrMongo, isRedis } from '../stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { checkEtcd } from './etcd.ts';
-import { type Finding, fault, ok, warning } from './finding.ts';
+import { type Finding, fault, ok, toFinding, warning } from './finding.ts';
 import type { FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
 import { checkRedis } from './redis.ts';
@@ -101,9 +101,11 @@ async function checkBackend(
     if (!locks) return { findings };
     findings.push(ok('locks', `read from ${stores.backendName}`));
     if (isEtcd(url)) findings.push(...(await checkEtcd(url)));
+    const risk = locks.backend.properties.warning;
     // Check Redis before acquiring a lock, which would fail if Redis is out of memory.
-    if (isRedis(url)) findings.push(...(await checkRedis(url, locks.backend.properties.warning)));
-    if (isMysqlOrMongo(url)) findings.push(checkStorage(locks.backend.properties.warning));
+    if (isRedis(url)) findings.push(...(await checkRedis(url, risk)));
+    if (isMysqlOrMongo(url))
+      findings.push(risk ? toFinding('storage', risk) : ok('storage', 'no problems found'));
     const { latency, grant } = await measure(locks);
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));
@@ -115,12 +117,6 @@ async function checkBackend(
     findings.push(fault('locks', HoldfastError.from(error).message, advice));
   }
   return { findings };
-}
-
-/** A backend's warning has the problem in its first sentence, and advice in the rest. */
-function checkStorage(text: string | undefined): Finding {
-  const [problem, advice] = text?.split(/\. (.*)/s) ?? [];
-  return problem ? warning('storage', problem, advice!) : ok('storage', 'no problems found');
 }
 
 /** Measures latency by acquiring and releasing a throwaway lock. */

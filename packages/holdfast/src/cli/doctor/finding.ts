@@ -23,3 +23,9 @@ export function warning(check: string, text: string, advice: string): Finding {
 export function fault(check: string, text: string, advice: string): Finding {
   return { check, state: 'fault', text, advice };
 }
+
+/** A backend warning's first sentence states the problem, and the rest is advice. */
+export function toFinding(check: string, risk: string): Finding {
+  const [text = '', ...advice] = risk.split('. ');
+  return warning(check, text, advice.join('. '));
+}

@@ -11,7 +11,7 @@ import { abortable } from '../../base/abort.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { EVICTION_WARNING, mayEvict, type RedisInfo, readInfo } from '../../model/redis/info.ts';
 import { checkClock } from './clock.ts';
-import { type Finding, fault, ok, warning } from './finding.ts';
+import { type Finding, fault, ok, toFinding, warning } from './finding.ts';
 
 const CHECK_MS_MAX = 10_000;
 const MEMORY_SHARE_MAX = 0.9;
@@ -32,12 +32,6 @@ export async function checkRedis(url: string, risks = ''): Promise<Finding[]> {
   return risks.includes(INFO_WARNING)
     ? [...findings, toFinding('failover', INFO_WARNING)]
     : findings;
-}
-
-/** A backend warning's first sentence states the problem, and the rest is advice. */
-function toFinding(check: string, risk: string): Finding {
-  const [text = '', ...advice] = risk.split('. ');
-  return warning(check, text, advice.join('. '));
 }
 
 async function checkServer(link: Link, settings: Settings): Promise<Finding[]> {

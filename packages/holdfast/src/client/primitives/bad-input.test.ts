@@ -141,6 +141,8 @@ it.each([
   ['localhost:2379', 'etcd://localhost:2379'],
   ['localhost:6379', 'redis://localhost:6379'],
   ['localhost:5432', 'postgres://localhost:5432'],
+  ['localhost:3306', 'mysql://localhost:3306/DATABASE'],
+  ['localhost:27017', 'mongodb://localhost:27017/DATABASE'],
   ['localhost', 'etcd://localhost'],
   ['10.0.0.2', 'etcd://10.0.0.2'],
   ['http://127.0.0.1:2379/', 'etcd://127.0.0.1:2379'],
