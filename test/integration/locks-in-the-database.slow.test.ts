@@ -16,6 +16,7 @@ import {
 import { startRedis } from '#support/servers/redis.ts';
 import { command as doctor } from '../../packages/holdfast/src/cli/doctor/doctor.ts';
 import { command as ls } from '../../packages/holdfast/src/cli/locks/ls.ts';
+import { command as advance } from '../../packages/holdfast/src/cli/store/advance.ts';
 import { command as copy } from '../../packages/holdfast/src/cli/store/copy.ts';
 import { createHoldfast as createOnMongo } from '../../packages/holdfast/src/database/mongodb/index.ts';
 import { createHoldfast as createOnMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
@@ -120,6 +121,19 @@ for (const { product, isSkipped } of listProducts()) {
       });
     });
 
+    test.skipIf(!installed('redis-server'))('can be moved to Redis with store copy', async () => {
+      const [url, redis] = [await database.createDatabase(), await startRedis()];
+      onTestFinished(() => redis.stop());
+      const old = await openApp(url);
+      const token = await writeOnce(old);
+      await old.close();
+      const { code, out, said } = await runCommand(copy, [url, redis.url]);
+      expect(code).toBe(0);
+      const [parameter] = /backendId=[\w-]+/.exec(out + said)!;
+      const moved = await openApp(url, { locks: `${redis.url}?${parameter}` });
+      expect(await writeOnce(moved)).toBeGreaterThan(token);
+    });
+
     test('complete a burst of calls for one lock, and one for different locks', async () => {
       const locks = await openLocks(await database.createDatabase());
       const burst = (length: number, nameOf: (at: number) => string) =>
@@ -182,6 +196,15 @@ for (const { product, isSkipped } of listProducts()) {
       });
       expect(await holdfast.locks.withLock('seat', ({ token }) => token)).toBeGreaterThan(lost);
     }, 180_000);
+
+    test('get higher tokens after store advance, and the guard still accepts them', async () => {
+      const url = await database.createDatabase();
+      const holdfast = await openApp(url);
+      const above = (await writeOnce(holdfast)) + 10 ** 12;
+      const args = ['--url', url, '--above', String(above)];
+      expect(await runCommand(advance, args)).toMatchObject({ code: 0 });
+      expect(await writeOnce(holdfast)).toBeGreaterThan(above);
+    });
 
     test.each([
       {
