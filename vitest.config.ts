@@ -78,7 +78,8 @@ const REAL_TIME = [
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
   'test/suites/database/{exhausted-pool,frozen-holder}.slow.test.ts',
-  // When MongoDB is short of CPU time, it can stall all writes for longer than a job's lease.
+  // When MongoDB has to compete for the CPU, writing 1,000 documents can take longer than a lease.
+  'test/suites/{database,jobs}/mongodb.slow.test.ts',
   'test/suites/jobs/bursts.slow.test.ts',
 ];
 
