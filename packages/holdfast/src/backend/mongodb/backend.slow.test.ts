@@ -54,7 +54,7 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
     expect(await holdfast.withLock('seat', () => 'ran')).toBe('ran');
   });
 
-  test('can be set up by many processes at once', async () => {
+  test('can be set up by many clients at once', async () => {
     const url = createUrl();
     const clients = await Promise.all(Array.from({ length: 8 }, () => connect(url)));
     const statuses = await Promise.all(clients.map(({ backend }) => backend.status()));
@@ -145,18 +145,20 @@ describe.skipIf(!installed('mongod'))('locks in MongoDB', () => {
   }, 300_000);
 
   test.skipIf(!process.env.HOLDFAST_TEST_LONG)(
-    'stay held through the election after a crash if their TTL is 30 seconds',
+    'survive the election after a crash with a 30-second TTL, but not with a 5-second one',
     async () => {
       const cluster = await startMongoCluster({
         cleanup: (step) => onTestFinished(async () => void (await step())),
       });
-      await using locks = await connect(cluster.url, { log: nothing, ttl: '30s' });
-      const grant = await locks.acquire('seat');
+      await using locks = await connect(cluster.url, { log: nothing });
+      const control = await locks.acquire('control', { ttl: '5s' });
+      const grant = await locks.acquire('seat', { ttl: '30s' });
       // The worst time for a crash is just before a renewal.
       await sleep(9_000);
       await cluster.killPrimary();
       await sleep(35_000);
       grant.ensureHeld();
+      expect(control.held).toBe(false);
     },
     300_000,
   );
