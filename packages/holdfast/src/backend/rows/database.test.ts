@@ -152,7 +152,9 @@ describe('the number of requests', () => {
 
   test('is at most five a second for a waiter, including its renewals', async () => {
     const { start, advance } = setUp();
-    const [holder, waiter] = [await start(), await start()];
+    // Renewals have jitter, and this makes them as frequent as they can be.
+    const random = { ...systemRandom, next: () => 0 };
+    const [holder, waiter] = [await start(), await start({ random })];
     const grant = await holder.locks.acquire('seat');
     const waiting = waiter.locks.acquire('seat');
     await advance(2_000);
