@@ -4,7 +4,7 @@
  */
 import { readdirSync } from 'node:fs';
 import { basename, extname } from 'node:path';
-import type { Story } from './experiment.ts';
+import type { Experiment } from './experiment.ts';
 
 /** For each kind of program, the folders to search and the export to load. */
 export const KINDS = {
@@ -48,12 +48,12 @@ export function names(kind: Kind): string[] {
   return findEntries(kind).map(({ name }) => name);
 }
 
-export async function load(kind: Kind, name: string): Promise<Story> {
+export async function load(kind: Kind, name: string): Promise<Experiment> {
   const { exported } = KINDS[kind];
   const { folder } = findEntries(kind).find((entry) => entry.name === name)!;
   // Compiled benchmarks are next to the compiled runner.
   const url = new URL(`../${folder}/${name}${extname(import.meta.url)}`, import.meta.url);
-  const module = (await import(url.href)) as Record<string, Story | undefined>;
+  const module = (await import(url.href)) as Record<string, Experiment | undefined>;
   const found = module[exported];
   if (!found) throw new Error(`${folder}/${name}.ts must export \`${exported}\`.`);
   return found;

@@ -41,14 +41,3 @@ export interface Experiment {
   readonly needs?: Readonly<Record<string, string>>;
   run(context: Context): Promise<Report>;
 }
-
-/**
- * Drives `examples/NAME/` for `npm run example -- NAME`. Each is exported as `story` from a file in
- * `test/experiments/as-documented/examples/`, and reports events through `context.log`.
- * Measurements with the guard (`results`) and without it (`control`) use the same keys and are
- * printed side by side.
- */
-export interface Story extends Experiment {
-  /** The names of the two columns. @default ['with the guard', 'without'] */
-  readonly columns?: readonly [results: string, control: string];
-}

@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { type Arguments, parseArguments } from './arguments.ts';
 import { saveReport } from './benchmarks/saved.ts';
 import { type Entry, findEntries, KINDS, type Kind, load, names } from './catalog.ts';
-import type { Context, Experiment, Report, Story } from './experiment.ts';
+import type { Context, Experiment, Report } from './experiment.ts';
 import { install } from './packages.mjs';
 import { BELOW_TARGET, runAll } from './run-all.ts';
 
@@ -71,17 +71,6 @@ function print(label: string, results: Report['results']): void {
   }
 }
 
-function printSideBySide({ results, control }: Report, columns: Story['columns']): void {
-  const names = new Set([...Object.keys(results), ...Object.keys(control)]);
-  const width = Math.max(34, ...[...names].map(({ length }) => length));
-  const row = (...cells: [string, string, string]): void =>
-    console.log(`  ${cells[0].padEnd(width)} ${cells[1].padStart(16)} ${cells[2].padStart(16)}`);
-  row('', ...(columns ?? (['with the guard', 'without'] as const)));
-  for (const name of names) {
-    row(name, format(results[name]), format(control[name]));
-  }
-}
-
 async function run(kind: Kind, name: string, given: Arguments): Promise<number> {
   const experiment = await load(kind, name);
   const missing = install({ ...experiment.needs });
@@ -97,10 +86,8 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
     return UNAVAILABLE;
   }
   const { seed, ...report } = await runWithCleanup(experiment, name, given);
-  if (kind === 'example') {
-    console.log('');
-    printSideBySide(report, experiment.columns);
-  } else {
+  // An example prints its own table, with a column for each control.
+  if (kind !== 'example') {
     const held = report.meetsTargets === false ? 'held, below its target' : 'held';
     console.log(`\n${kind} ${name}: ${report.ok ? held : 'FAILED'} (seed ${seed})`);
     print('', report.results);

@@ -66,7 +66,9 @@ async function judge(
   const beganMs = performance.now();
   const lines: string[] = [];
   const log = (line: string): void => void lines.push(line);
-  const report = await story.tell({ ...context, log }).catch((error) => log(error.stack));
+  const report = await story
+    .tell({ ...context, long: true, log })
+    .catch((error) => log(error.stack));
   const verdict = report?.ok ? 'held' : 'FAILED';
   context.log(`${story.name}: ${verdict}, ${Math.round((performance.now() - beganMs) / 1_000)} s`);
   if (!report?.ok) context.log(lines.join('\n'));

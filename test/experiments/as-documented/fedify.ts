@@ -12,7 +12,7 @@ export const experiment: Experiment = {
   about: "a queue built on the public API passes Fedify's own suite, including ordering keys",
   needs: POSTGRES_NEEDS,
   async run(context) {
-    const { ok, results, control } = await story.run(context);
+    const { ok, results, control } = await story.run({ ...context, long: true });
     const typeErrors = await checkTypes(context.scratch, [story.name]);
     if (typeErrors) context.log(typeErrors);
     const compiles = typeErrors === undefined;

@@ -18,7 +18,6 @@ const SLOW_CLOCK = '--import=data:text/javascript,{const{now}=Date;Date.now=()=>
 export const story = defineStory({
   name: 'coordination-service',
   about: 'compare-and-set, ordering, failure detection, and notifications survive a failover',
-  columns: ['as written', 'changed'],
   parts: [
     { name: 'directory', drive: driveOnDirectory },
     { name: 'etcd', requires: 'etcd', drive: driveOnEtcd },

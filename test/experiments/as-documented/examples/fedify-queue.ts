@@ -11,7 +11,6 @@ export const story = defineStory({
   about: "Fedify's queue suite passes, and a Delete can't overtake its Create",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
-  columns: ['with ordering keys', 'without'],
   expected: {
     testMessageQueue: 'passed',
     'testMessageQueue with slow handlers': 'passed',

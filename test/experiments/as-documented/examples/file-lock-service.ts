@@ -29,7 +29,6 @@ export const story = defineStory({
   name: 'file-lock-service',
   about: 'waiters keep their places when their etcd member dies, and a retry is only granted once',
   needs: { etcd: 'etcd-server' },
-  columns: ['as written', 'changed'],
   expected: {
     'ben keeps his place and token': true,
     "anna's response is lost": true,

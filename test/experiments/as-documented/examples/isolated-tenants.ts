@@ -21,7 +21,6 @@ export const story = defineStory({
   name: 'isolated-tenants',
   about: "tenants can't see, block, or replay each other's locks, and old grants stay rejected",
   needs: POSTGRES_NEEDS,
-  columns: ['as written', 'changed'],
   expected: {
     'florist has to wait for bakery': false,
     "bakery's locks that florist reads": 0,

@@ -15,7 +15,6 @@ import { defineStory } from './support/story.ts';
 export const story = defineStory({
   name: 'lying-file-server',
   about: 'witnesses let a client detect a file server that lies about a directory',
-  columns: ['with witnesses', 'without'],
   expected: {
     'after a late upload': 'believes 42.txt: paid',
     'the truth': 'believed',

@@ -10,7 +10,6 @@ export const story = defineStory({
   about: "a frozen Medusa process can't reserve the last item, or block another buyer",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
-  columns: ['with follow', 'without'],
   expected: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': true },
   controls: [
     {

@@ -8,7 +8,6 @@ import { defineStory } from './support/story.ts';
 export const story = defineStory({
   name: 'offline-machines',
   about: 'two offline machines edit sets and sell ten seats, and nothing is lost or sold twice',
-  columns: ['as written', 'changed'],
   expected: { modules: 'kvm,zfs', 'SSH keys': 'ben', 'seats sold (10 available)': 10 },
   controls: [
     {

@@ -19,7 +19,6 @@ export const story = defineStory({
   about: 'only one of two routers holds the gateway address during a network partition',
   needs: { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' },
   hasHosts: true,
-  columns: ['holdfast', 'keepalived'],
   expected: { 'routers with the address': 1, 'ever two at once': false },
   controls: [
     {

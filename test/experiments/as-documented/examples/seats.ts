@@ -19,11 +19,14 @@ export const story = defineStory({
     'ada is told that she has the seat': false,
     'ada is refunded': true,
   },
+  outcome: 'Seat 7 was only sold to Ben, and Ada got her money back.',
   controls: [
     {
+      name: 'without the guard',
       change: 'sell.ts confirms the sale without checking the fencing token',
       edits: [['sell.ts', 'holdfast.withFence(reservation, sell, { lock })', 'sell(pool)']],
       harm: { 'owners of seat 7': 'ada, ben' },
+      damage: 'Seat 7 was sold twice. The sales table has both Ada and Ben in it.',
     },
   ],
   async drive(app, context) {
@@ -39,7 +42,7 @@ export const story = defineStory({
 
     const kiosk = app.start('kiosk', 'sell.ts 9 joe', { pauseAt: { line: 'await charge(' } });
     process.kill(await kiosk.paused(), 'SIGKILL');
-    app.say('is KILLED', 'kiosk');
+    app.highlight('is KILLED', 'kiosk');
     await app.run('station', 'sell.ts 9 kim');
 
     const owners = async (seat: number): Promise<string> => {

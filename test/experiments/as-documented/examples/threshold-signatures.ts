@@ -17,7 +17,6 @@ import { defineStory } from './support/story.ts';
 export const story = defineStory({
   name: 'threshold-signatures',
   about: "an intruder who steals too few shares of a threshold key can't forge a lock",
-  columns: ['shares deleted', 'shares kept'],
   expected: { 'bytes in the signature': 112, 'stolen shares': 1, ledger: 'paid' },
   controls: [
     {

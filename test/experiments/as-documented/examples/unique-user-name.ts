@@ -10,7 +10,6 @@ export const story = defineStory({
   name: 'unique-user-name',
   about: "two people can't register the same user name during a network partition",
   needs: { etcd: 'etcd-server' },
-  columns: ['waiting', 'confirming'],
   expected: { 'owners of "ada"': 1, 'owners of "dora"': 1 },
   controls: [
     {

@@ -4,7 +4,6 @@ import { defineStory } from './support/story.ts';
 export const story = defineStory({
   name: 'validator',
   about: 'a validator signs only one block, even though a Byzantine backend grants its lock twice',
-  columns: ['with witnesses', 'without'],
   fault: [
     'propose.ts',
     'connect(HOLDFAST_URL',

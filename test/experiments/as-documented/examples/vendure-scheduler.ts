@@ -19,7 +19,6 @@ export const story = defineStory({
   about: "frozen Vendure workers can't create a duplicate product or enqueue a duplicate job",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
-  columns: ['with follow', 'without'],
   expected: { products: 1, 'product names': 1, 'queued newsletters': 1 },
   controls: [
     {

@@ -7,6 +7,10 @@ import type { Context } from '../../../../../scripts/experiment.ts';
 import { endProcess } from '../../../support/hosts.ts';
 import type { PausePoint } from './pause.ts';
 import { Program } from './program.ts';
+import { formatKeyLine, formatLine } from './transcript.ts';
+
+/** Every story's transcript highlights a pause and a rejected fencing token. */
+const KEY_OUTPUT = /^is PAUSED|Stale fencing token/;
 
 interface StartOptions {
   readonly env?: Readonly<Record<string, string>>;
@@ -14,6 +18,8 @@ interface StartOptions {
   /** A command prefix that runs the program on another virtual host. */
   readonly within?: readonly string[];
   readonly isQuiet?: boolean;
+  /** More lines of the program's output that the transcript highlights. */
+  readonly highlight?: RegExp;
 }
 
 /** A program's name in the log, followed by its command. A string command is split at spaces. */
@@ -41,7 +47,12 @@ export class Application {
   }
 
   say(line: string, name = ''): void {
-    this.#context.log(`  ${name.padEnd(9)} ${line}`);
+    this.#context.log(formatLine(name, line));
+  }
+
+  /** Like `say`, for a line that matters, such as a fault or what the resource contains. */
+  highlight(line: string, name = ''): void {
+    this.#context.log(formatKeyLine(name, line));
   }
 
   /** Sets the environment variable to a free port, and returns a local URL with that port. */
@@ -50,7 +61,8 @@ export class Application {
     return `http://127.0.0.1:${this.env[variable]}`;
   }
 
-  start(...[name, command, { env, pauseAt, within = [], isQuiet } = {}]: Role): Program {
+  start(...[name, command, options = {}]: Role): Program {
+    const { env, pauseAt, within = [], isQuiet, highlight } = options;
     const [file = '', ...rest] = typeof command === 'string' ? command.split(' ') : command;
     const node = [process.execPath, ...(pauseAt ? ['--import', './pause.ts'] : [])];
     const main = file.endsWith('.ts') ? [...node, file] : [file];
@@ -60,7 +72,10 @@ export class Application {
       env: { ...this.env, ...env, PAUSE_AT: JSON.stringify(pauseAt) },
     });
     this.#context.cleanup(() => endProcess(child));
-    return new Program(name, child, (line) => isQuiet || this.say(line, name));
+    return new Program(name, child, (line) => {
+      if (KEY_OUTPUT.test(line) || highlight?.test(line)) this.highlight(line, name);
+      else if (!isQuiet) this.say(line, name);
+    });
   }
 
   /** Runs a program that must succeed, and returns its output. */
@@ -80,10 +95,10 @@ export class Application {
    */
   async overtake(
     pauseAt: PausePoint,
-    [name, command]: Role,
+    [name, command, options]: Role,
     second: Role,
   ): Promise<[string, string]> {
-    const first = this.start(name, command, { pauseAt });
+    const first = this.start(name, command, { ...options, pauseAt });
     await first.paused();
     const output = await this.run(...second);
     await first.resume();

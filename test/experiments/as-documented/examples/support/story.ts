@@ -5,19 +5,29 @@
 import { join } from 'node:path';
 import { installed } from '#support/servers/daemon.ts';
 import { within } from '#support/waiting.ts';
-import type { Context, Report, Results, Story } from '../../../../../scripts/experiment.ts';
+import type { Context, Experiment, Report, Results } from '../../../../../scripts/experiment.ts';
 import { isolated } from '../../../support/hosts.ts';
 import { Application } from './application.ts';
 import { buildExample, type Edit, installFor } from './folders.ts';
 import { installStandalone } from './standalone.ts';
+import { formatConclusion, formatHeading, formatTable } from './transcript.ts';
 
 const RUN_MS_MAX = 150_000;
+const LIST = new Intl.ListFormat('en-US');
 
+/** The same example and the same fault, with exactly one protection removed. */
 interface Control {
-  /** A description of the control's change, for the log. */
+  /** Says what was removed, as in "without the guard". It heads the control's column. */
+  readonly name: string;
+  /** Describes the edits. */
   readonly change: string;
   readonly edits: readonly Edit[];
+  /** What the run has to find in the resource afterward. */
   readonly harm: Results;
+  /** Puts `harm` in a sentence, which is only printed if the run found that harm. */
+  readonly damage: string;
+  /** True if the control only runs with `--long`, to keep the default run short. */
+  readonly isLong?: boolean;
 }
 
 /** Runs a copy of the example through the fault, without knowing whether it's a control. */
@@ -25,7 +35,10 @@ type Drive = (app: Application, context: Context) => Promise<Results>;
 
 /** One way to run the story, such as on a particular backend. Every control runs on every part. */
 interface Part {
+  /** Says where the part runs, as in "on etcd". */
   readonly name: string;
+  /** True if the part only runs with `--long`. */
+  readonly isLong?: boolean;
   /** The part is skipped if this command isn't installed. */
   readonly requires?: string;
   readonly drive: Drive;
@@ -33,7 +46,7 @@ interface Part {
 
 type Plot = Outline & ({ readonly drive: Drive } | { readonly parts: readonly Part[] });
 
-interface Outline extends Omit<Story, 'run'> {
+interface Outline extends Omit<Experiment, 'run'> {
   readonly name: string;
   /** True if the story creates network namespaces, which requires root. */
   readonly hasHosts?: boolean;
@@ -48,10 +61,12 @@ interface Outline extends Omit<Story, 'run'> {
    */
   readonly fault?: Edit;
   readonly expected: Results;
+  /** Puts `expected` in a sentence, which is only printed if the run had those results. */
+  readonly outcome: string;
   readonly controls: readonly Control[];
 }
 
-export interface ExampleStory extends Story, Outline {
+export interface ExampleStory extends Experiment, Outline {
   readonly parts?: readonly Part[];
   /** Like `run`, but assumes that the packages are already installed in `scratch`. */
   tell(context: Context): Promise<Report>;
@@ -74,27 +89,44 @@ export function defineStory(plot: Plot): ExampleStory {
  * Builds the usual control, which takes the same locks but replaces the guard in `file` with a
  * stand-in from `unguarded.ts`.
  */
-export function withoutGuard(file: string, guard: string, harm: Results): Control {
+export function withoutGuard(
+  file: string,
+  guard: string,
+  consequence: Pick<Control, 'harm' | 'damage' | 'isLong'>,
+): Control {
   const isDatabase = guard === 'postgres' || guard === 'sqlite';
   return {
-    change: `${file} takes the same locks, but doesn't use a guard`,
+    name: 'without the guard',
+    change: `${file} takes the same locks, but nothing checks its fencing tokens`,
     edits: [[file, `'holdfast/${isDatabase ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"]],
-    harm,
+    ...consequence,
   };
 }
 
 async function tell(plot: Plot, context: Context): Promise<Report> {
-  if ('drive' in plot) return await tellPart(plot, context);
+  const isWanted = ({ isLong }: Control | Part): boolean => context.long || !isLong;
+  const wanted = { ...plot, controls: plot.controls.filter(isWanted) };
+  const report =
+    'drive' in wanted
+      ? await tellPart(wanted, context)
+      : await tellParts(wanted, wanted.parts.filter(isWanted), context);
+  const omitted = [...plot.controls, ...('parts' in plot ? plot.parts : [])]
+    .filter((one) => !isWanted(one))
+    .map(({ name }) => name);
+  if (omitted.length > 0) context.log(`\nAdd --long to also run it ${LIST.format(omitted)}.`);
+  return report;
+}
+
+async function tellParts(plot: Outline, parts: readonly Part[], context: Context): Promise<Report> {
   let report: Report = { ok: true, results: {}, control: {} };
-  for (const { name, requires, drive } of plot.parts) {
+  for (const { name, requires, drive } of parts) {
     if (requires && !installed(requires)) {
-      context.log(`Skipping the ${name} part, because \`${requires}\` isn't installed.`);
+      context.log(`Skipping the run ${name}, because \`${requires}\` isn't installed.`);
       report = { ...report, results: { ...report.results, [name]: 'skipped' } };
       continue;
     }
-    context.log(`=== The ${name} part ===\n`);
+    if (parts.length > 1) context.log(formatHeading(`\n=== Running ${name} ===\n`));
     const { ok, results, control } = await tellPart({ ...plot, drive }, context);
-    context.log('');
     report = {
       ok: report.ok && ok,
       results: { ...report.results, ...withPrefix(name, results) },
@@ -111,18 +143,22 @@ function withPrefix(prefix: string, results: Results): Results {
 }
 
 async function tellPart(plot: Outline & Pick<Part, 'drive'>, context: Context): Promise<Report> {
-  context.log('Running the example as written:');
+  context.log(formatHeading('As written:'));
   const results = await runCopy(plot, context, []);
   let ok = matches(results, plot.expected, context);
+  if (ok) context.log(formatConclusion('SAFE', plot.outcome));
+
+  const columns = new Map([['as written', results]]);
   const control: Record<string, Results[string]> = {};
-  for (const { change, edits, harm } of plot.controls) {
-    context.log(`\nRunning it again with one change: ${change}.`);
+  for (const { name, change, edits, harm, damage } of plot.controls) {
+    context.log(`\n${formatHeading(`Again, ${name}:`)} ${change}.`);
     const seen = await runCopy(plot, context, edits);
-    ok = matches(seen, harm, context) && ok;
-    for (const [name, value] of Object.entries(seen)) {
-      if (name in harm || !(name in control)) control[name] = value;
-    }
+    if (matches(seen, harm, context)) context.log(formatConclusion('DAMAGE', damage));
+    else ok = false;
+    columns.set(name, seen);
+    for (const key of Object.keys(harm)) control[`${name}: ${key}`] = seen[key]!;
   }
+  context.log(`\n${formatTable(columns)}`);
   return { ok, results, control };
 }
 
