@@ -33,7 +33,7 @@ export const experiment: Experiment = {
 };
 
 async function prove(context: Context, name: string, story: ExampleStory): Promise<Report> {
-  const frozen = await story.run(context);
+  const frozen = await story.run({ ...context, long: true });
   const healthy = await withoutFaults(name, story).tell(context);
   const typeErrors = await checkTypes(context.scratch, [story.name]);
   if (typeErrors) context.log(typeErrors);
@@ -51,6 +51,7 @@ function withoutFaults(name: string, story: ExampleStory): ExampleStory {
   return defineStory({
     ...story,
     expected: { 'healthy cases failed': 0 },
+    outcome: 'Without any faults, every everyday operation succeeded.',
     controls: [],
     async drive(app, context) {
       await startDatabase(app, context);

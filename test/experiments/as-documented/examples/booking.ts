@@ -20,7 +20,13 @@ export const story = defineStory({
     'reports from one run': 1,
     'console without a login': 401,
   },
-  controls: [withoutGuard('server.ts', 'postgres', { 'guests on seat B4': 'Adelheid, Ben' })],
+  outcome: 'Ben is the only guest on seat B4, and Adelheid was told that her booking failed.',
+  controls: [
+    withoutGuard('server.ts', 'postgres', {
+      harm: { 'guests on seat B4': 'Adelheid, Ben' },
+      damage: 'Seat B4 is double-booked. The bookings table has both Adelheid and Ben in it.',
+    }),
+  ],
   async drive(app, { cleanup }) {
     const ports = [await freePort(), await freePort(), await freePort()];
     const [first = '', second = '', third = ''] = ports.map((port) => `http://127.0.0.1:${port}`);

@@ -8,7 +8,13 @@ export const story = defineStory({
   name: 'bot-deployment',
   about: "a bot that's redeployed while handling a message replies only once",
   expected: { 'answers to "hello"': 1 },
-  controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
+  outcome: 'Each message got one reply, even though both instances were running.',
+  controls: [
+    withoutGuard('bot.ts', 'sqlite', {
+      harm: { 'answers to "hello"': 2 },
+      damage: 'The customer got two replies to "hello", one from each instance.',
+    }),
+  ],
   async drive(app) {
     const old = app.start('old', 'bot.ts', { pauseAt: { line: 'holdfast.effect' } });
     await old.paused();

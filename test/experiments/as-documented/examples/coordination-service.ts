@@ -30,27 +30,36 @@ export const story = defineStory({
     'watchers that report the healthy host': 0,
     'watchers that kept up, in order': 2,
   },
+  outcome: 'The list has every write, and the watchers reported both failed hosts.',
   controls: [
     {
+      name: 'without compare-and-set',
       change: 'a writer overwrites the list, whichever version it has',
       edits: [['register.ts', 'current?.version', '(await cell.get())?.version']],
       harm: { 'the list': 'a,c' },
+      damage: "Writer a overwrote a list that it hadn't seen, so b is missing from it.",
     },
     {
+      name: 'without versions',
       change:
         "writers number their changes with their own clocks instead of the backend's versions",
       edits: [['register.ts', '{version}', '{Date.now()}']],
       harm: { 'writes in version order': 'c b a' },
+      damage: 'The last write looks like the first.',
     },
     {
+      name: 'without a short TTL',
       change: "a host's session lasts an hour without being renewed",
       edits: [['host.ts', "'6s'", "'1h'"]],
       harm: { 'watchers that report the frozen host': 0 },
+      damage: 'The frozen host is still in the group, and no watcher has reported it.',
     },
     {
+      name: 'without notifications',
       change: 'a watcher reads the list once instead of following its changes',
       edits: [['watch.ts', 'config.changes()', '[config.ready().then(() => config)]']],
       harm: { 'watchers that kept up, in order': 0 },
+      damage: 'The watchers missed every change.',
     },
   ],
 });

@@ -12,8 +12,12 @@ export const story = defineStory({
   about: 'a scheduled run commits once, even though a replica freezes halfway through it',
   needs: POSTGRES_NEEDS,
   expected: { 'replicas that committed the run': 'blue' },
+  outcome: "Both replicas started the run, but only the blue replica's payout was committed.",
   controls: [
-    withoutGuard('replica.ts', 'postgres', { 'replicas that committed the run': 'blue,red' }),
+    withoutGuard('replica.ts', 'postgres', {
+      harm: { 'replicas that committed the run': 'blue,red' },
+      damage: 'The run paid out twice. The payouts table has a row from each replica.',
+    }),
   ],
   async drive(app, context) {
     const database = await startDatabase(app, context);

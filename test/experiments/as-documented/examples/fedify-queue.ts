@@ -16,14 +16,17 @@ export const story = defineStory({
     'testMessageQueue with slow handlers': 'passed',
     'deleted posts still visible': 0,
   },
+  outcome: "Fedify's suite passed, and the remote server applied the Create before the Delete.",
   controls: [
     {
+      name: 'without ordering keys',
       change: 'queue.ts drops the ordering key',
       edits: [['queue.ts', 'orderingKey ? shorten(orderingKey) : undefined', 'undefined']],
       harm: {
         'testMessageQueue with slow handlers': 'out of order',
         'deleted posts still visible': 1,
       },
+      damage: 'The Delete overtook its Create, so the remote server still shows the deleted post.',
     },
   ],
   async drive(app, context) {

@@ -6,7 +6,14 @@ export const story = defineStory({
   name: 'first-minute',
   about: "a guard rejects a paused lock holder's stale write, which would have erased a deposit",
   expected: { 'balance at the end': 180, 'stale writes rejected': 1 },
-  controls: [withoutGuard('deposit.ts', 'file', { 'balance at the end': 130 })],
+  outcome:
+    'Both deposits were saved, because Anna started over after the guard rejected her write.',
+  controls: [
+    withoutGuard('deposit.ts', 'file', {
+      harm: { 'balance at the end': 130 },
+      damage: "Ben's deposit is gone. Anna's stale write left the balance at 130 instead of 180.",
+    }),
+  ],
   async drive(app) {
     app.say(
       'The balance starts at 100. Anna deposits 30 and Ben deposits 50, so it should end at 180.',

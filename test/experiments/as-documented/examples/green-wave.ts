@@ -11,7 +11,13 @@ export const story = defineStory({
   about: "a deposed traffic light coordinator can't give two crossing roads a green light",
   needs: { etcd: 'etcd-server' },
   expected: { 'conflicting greens': 0 },
-  controls: [withoutGuard('light.ts', 'stream', { 'conflicting greens': 1 })],
+  outcome: 'The light ignored the former coordinator, so only one road had green at a time.',
+  controls: [
+    withoutGuard('light.ts', 'stream', {
+      harm: { 'conflicting greens': 1 },
+      damage: 'The light obeyed both coordinators, and gave two crossing roads green at once.',
+    }),
+  ],
   async drive(app, { cleanup }) {
     const cluster = await startEtcdCluster(3);
     cleanup(() => cluster.stop());

@@ -12,11 +12,15 @@ export const story = defineStory({
   about: 'a client retries a payment after a replica crashes, and is charged only once',
   needs: POSTGRES_NEEDS,
   expected: { charges: 1, 'cents stored': 500, statuses: '201,201,422', 'same response': true },
+  outcome: 'The provider charged the client once, and both retries got the same response.',
   controls: [
     {
+      name: "without the client's key",
       change: "server.ts ignores the client's key",
       edits: [['server.ts', "c.req.header('idempotency-key')", 'crypto.randomUUID()']],
       harm: { charges: 4 },
+      damage:
+        'Every request became a new payment, so the provider charged for one order four times.',
     },
   ],
   async drive(app, context) {

@@ -29,8 +29,11 @@ export const story = defineStory({
     'old grants accepted after a crash': 0,
     'current grants accepted': 6,
   },
+  outcome:
+    "The florist couldn't touch the bakery's locks, and the ledgers only stored entries with current grants.",
   controls: [
     {
+      name: 'without separate databases',
       change: "the florist is given the bakery's database and role",
       edits: [
         [
@@ -44,15 +47,24 @@ export const story = defineStory({
         "bakery's locks that florist reads": 2,
         "bakery's grants accepted by florist": 2,
       },
+      damage:
+        "The florist read the bakery's locks and waited for them, and its ledger accepted the bakery's grants.",
     },
     {
+      name: 'without revoke',
       change: "every role can connect to every database, which is PostgreSQL's default",
       edits: [['setup.ts', 'await admin.query(`revoke', '// (`revoke']],
       harm: { "florist blocks bakery's lock": true },
+      damage:
+        "The florist connected to the bakery's database, and kept the bakery from getting one of its own locks.",
     },
     withoutGuard('ledger.ts', 'postgres', {
-      "bakery's grants accepted by florist": 2,
-      'old grants accepted after a crash': 2,
+      harm: {
+        "bakery's grants accepted by florist": 2,
+        'old grants accepted after a crash': 2,
+      },
+      damage:
+        "The ledgers stored entries with the other tenant's grants, and with a dead worker's.",
     }),
   ],
   async drive(app, { cleanup }) {

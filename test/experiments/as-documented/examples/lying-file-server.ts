@@ -22,8 +22,10 @@ export const story = defineStory({
     'a hidden file': 'caught',
     'an old state': 'caught',
   },
+  outcome: 'The auditor accepted the real order, and caught every lie.',
   controls: [
     {
+      name: 'without the witnesses',
       change: 'the auditor trusts whatever the server returns',
       edits: [
         [
@@ -37,6 +39,7 @@ export const story = defineStory({
         'a hidden file': 'believed',
         'an old state': 'believed',
       },
+      damage: 'The auditor believed a forged order, a missing order, and an outdated order.',
     },
   ],
   async drive(app, context) {

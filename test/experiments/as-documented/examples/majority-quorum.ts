@@ -13,7 +13,15 @@ export const story = defineStory({
     'stale writes rejected': 1,
     'balance at the end': 150,
   },
-  controls: [withoutGuard('partition.ts', 'file', { 'balance at the end': 70 })],
+  outcome:
+    "Only the majority granted the lock, and Bob's balance of 150 survived Alice's stale write.",
+  controls: [
+    withoutGuard('partition.ts', 'file', {
+      harm: { 'balance at the end': 70 },
+      damage:
+        "etcd handed the lock over correctly, but Alice's stale write still replaced Bob's 150 with 70.",
+    }),
+  ],
   async drive(app, { cleanup }) {
     const program = app.start('npm start', 'partition.ts');
     // Send SIGTERM rather than SIGKILL, so that the program can stop the etcd members it started.

@@ -11,13 +11,18 @@ export const story = defineStory({
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   expected: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': true },
+  outcome:
+    "The second buyer reserved the only lamp, and the frozen buyer's reservation was rejected.",
   controls: [
     {
+      name: 'without follow',
       change: 'provider.ts takes the same lock without follow',
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
       // Medusa locks the inventory row, so the frozen buyer blocks the second buyer instead of
       // causing an oversell.
       harm: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': false },
+      damage:
+        'The frozen buyer blocked the second buyer, and then reserved the lamp after its lock had expired.',
     },
   ],
   async drive(app, context) {

@@ -16,11 +16,14 @@ export const story = defineStory({
     billed: 'ada,ben,eva',
     'a customer paid twice': false,
   },
+  outcome: 'Every customer has one payment and one bill.',
   controls: [
     {
+      name: 'without idempotency keys',
       change: "service.ts sends a new idempotency key with each call instead of the effect's key",
       edits: [['service.ts', "'idempotency-key': key", "'idempotency-key': crypto.randomUUID()"]],
       harm: { 'a customer paid twice': true },
+      damage: "The provider couldn't recognize the retry, so it charged a customer twice.",
     },
   ],
   async drive(app, context) {

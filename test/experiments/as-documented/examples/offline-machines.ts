@@ -9,16 +9,21 @@ export const story = defineStory({
   name: 'offline-machines',
   about: 'two offline machines edit sets and sell ten seats, and nothing is lost or sold twice',
   expected: { modules: 'kvm,zfs', 'SSH keys': 'ben', 'seats sold (10 available)': 10 },
+  outcome: "The merge kept both machines' changes, and exactly ten seats were sold.",
   controls: [
     {
+      name: 'without merging',
       change: 'the newer settings replace the older ones',
       edits: [['settings.ts', 'merge(load(value))', 'Object.assign(own, load(value))']],
       harm: { modules: 'zfs', 'SSH keys': 'anna,ben' },
+      damage: "Rome's settings replaced Berlin's, so kvm is gone and Anna's deleted key is back.",
     },
     {
+      name: 'without shares',
       change: 'each machine keeps selling as long as it thinks a seat is available',
       edits: [['sell.ts', 'share.take()', 'countSales() < 10']],
       harm: { 'seats sold (10 available)': 12 },
+      damage: 'The two machines sold twelve seats, but there are only ten.',
     },
   ],
   async drive(app) {

@@ -12,8 +12,10 @@ export const story = defineStory({
   about: 'an import stores each page once, even though its workers are killed and paused',
   needs: POSTGRES_NEEDS,
   expected: { 'pages stored': 20, 'pages stored twice': 0 },
+  outcome: 'All 20 pages were stored exactly once.',
   controls: [
     {
+      name: 'without the transaction',
       change: 'server.ts stores a page through the pool, before its checkpoint',
       edits: [
         [
@@ -23,6 +25,7 @@ export const story = defineStory({
         ],
       ],
       harm: { 'pages stored twice': 1 },
+      damage: 'The paused replica stored a page that its successor had already stored.',
     },
   ],
   async drive(app, context) {

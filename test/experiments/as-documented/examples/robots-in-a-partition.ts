@@ -11,7 +11,13 @@ export const story = defineStory({
   needs: HOST_NEEDS,
   hasHosts: true,
   expected: { 'robots charging at once': 1, 'the minority gets the pad': false },
-  controls: [withoutGuard('pad.ts', 'stream', { 'robots charging at once': 2 })],
+  outcome: "Robot 3 got the pad, and from then on, the pad didn't power any other robot.",
+  controls: [
+    withoutGuard('pad.ts', 'stream', {
+      harm: { 'robots charging at once': 2 },
+      damage: 'The pad kept powering robot 1 while it was also powering robot 3.',
+    }),
+  ],
   async drive(app, context) {
     const { network, url } = await startHosts(context, 5);
     Object.assign(app.env, { HOLDFAST_URL: url, PAD_HOST: network.hub });

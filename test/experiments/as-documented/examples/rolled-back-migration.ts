@@ -11,7 +11,14 @@ export const story = defineStory({
   about: "a paused migration can't change a database after its deployment is rolled back",
   needs: POSTGRES_NEEDS,
   expected: { orders: '20 euros', billing: '20 euros' },
-  controls: [withoutGuard('migrate.ts', 'postgres', { orders: '20 euros', billing: '2000 cents' })],
+  outcome: "The paused migration couldn't finish after the rollback, so both databases use euros.",
+  controls: [
+    withoutGuard('migrate.ts', 'postgres', {
+      harm: { orders: '20 euros', billing: '2000 cents' },
+      damage:
+        'The paused migration ran after the rollback, so billing uses cents while orders uses euros.',
+    }),
+  ],
   async drive(app, context) {
     const database = await startDatabase(app, context);
     await database.psql('create database billing');

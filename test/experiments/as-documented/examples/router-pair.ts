@@ -20,8 +20,10 @@ export const story = defineStory({
   needs: { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' },
   hasHosts: true,
   expected: { 'routers with the address': 1, 'ever two at once': false },
+  outcome: 'The other router took over the address, and the two never had it at the same time.',
   controls: [
     {
+      name: 'without the witness',
       change: 'keepalived manages the address, without a third machine to break ties',
       edits: [
         [
@@ -31,6 +33,7 @@ export const story = defineStory({
         ],
       ],
       harm: { 'routers with the address': 2 },
+      damage: 'Both routers have the address.',
     },
   ],
   async drive(app, context) {

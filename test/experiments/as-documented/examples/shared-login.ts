@@ -8,7 +8,13 @@ export const story = defineStory({
     'processes that share an OAuth login stay logged in when one pauses during a token refresh',
   needs: POSTGRES_NEEDS,
   expected: { 'logged out': false, 'the next refresh works': true, 'calls in doubt': 1 },
-  controls: [withoutGuard('refresh.ts', 'postgres', { 'logged out': true })],
+  outcome: "The worker didn't reuse the old refresh token, so the login still works.",
+  controls: [
+    withoutGuard('refresh.ts', 'postgres', {
+      harm: { 'logged out': true },
+      damage: 'The worker reused the old refresh token, so the provider revoked the login.',
+    }),
+  ],
   async drive(app, context) {
     await startDatabase(app, context);
     app.env.PROVIDER_URL = await app.assignPort('PORT');

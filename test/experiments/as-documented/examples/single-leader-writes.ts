@@ -9,7 +9,14 @@ export const story = defineStory({
   name: 'single-leader-writes',
   about: "a deposed leader can't overwrite an order that its successor confirmed",
   expected: { 'confirmed orders lost': 0, 'stale writes rejected': 1 },
-  controls: [withoutGuard('accept.ts', 'object', { 'confirmed orders lost': 1 })],
+  outcome:
+    "The bucket rejected the former leader's upload, and still has the order that blue confirmed.",
+  controls: [
+    withoutGuard('accept.ts', 'object', {
+      harm: { 'confirmed orders lost': 1 },
+      damage: "The former leader's upload erased order-2, which blue had already confirmed.",
+    }),
+  ],
   async drive(app, { cleanup }) {
     const store = await ObjectServer.start();
     cleanup(() => store.close());

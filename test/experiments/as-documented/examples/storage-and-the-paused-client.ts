@@ -8,7 +8,15 @@ export const story = defineStory({
   name: 'storage-and-the-paused-client',
   about: 'a storage service rejects fencing token 33 because it has already seen token 34',
   expected: { tokens: '33, 34', 'confirmed updates lost': 0, 'stale writes rejected': 1 },
-  controls: [withoutGuard('storage.ts', 'http', { tokens: '33, 34', 'confirmed updates lost': 1 })],
+  outcome:
+    "The storage service had seen token 34, so it rejected token 33 and kept client 2's update.",
+  controls: [
+    withoutGuard('storage.ts', 'http', {
+      harm: { tokens: '33, 34', 'confirmed updates lost': 1 },
+      damage:
+        "The write with token 33 replaced the one with token 34, so client 2's update is gone.",
+    }),
+  ],
   async drive(app) {
     app.env.STORAGE_URL = await app.assignPort('PORT');
     await app.serve('storage', 'storage.ts');

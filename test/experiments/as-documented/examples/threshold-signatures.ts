@@ -18,11 +18,14 @@ export const story = defineStory({
   name: 'threshold-signatures',
   about: "an intruder who steals too few shares of a threshold key can't forge a lock",
   expected: { 'bytes in the signature': 112, 'stolen shares': 1, ledger: 'paid' },
+  outcome: "One share wasn't enough to sign a certificate, so the ledger only has Alice's entry.",
   controls: [
     {
+      name: 'without deleting the shares',
       change: 'the dealer keeps its copy of the shares',
       edits: [['setup.sh', 'rm -r dealer', '']],
       harm: { 'stolen shares': 4, ledger: 'paid,forged' },
+      damage: 'The intruder signed its own certificate, and the ledger has a forged entry.',
     },
   ],
   async drive(app, context) {

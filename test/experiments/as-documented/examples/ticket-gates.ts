@@ -11,7 +11,13 @@ export const story = defineStory({
   name: 'ticket-gates',
   about: 'a copied ticket lets only one person in, despite a paused gate and a lost response',
   expected: { 'people let in': 1, 'stale writes rejected': 1, 'writes from the south gate': 2 },
-  controls: [withoutGuard('office.ts', 'http', { 'people let in': 2 })],
+  outcome: 'The office only admitted the ticket at the south gate, so one person got in.',
+  controls: [
+    withoutGuard('office.ts', 'http', {
+      harm: { 'people let in': 2 },
+      damage: 'The office admitted one ticket at two gates, so two people got in.',
+    }),
+  ],
   async drive(app, context) {
     const office = await app.assignPort('PORT');
     app.env.OFFICE_URL = office;

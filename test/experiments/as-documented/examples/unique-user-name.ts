@@ -11,11 +11,14 @@ export const story = defineStory({
   about: "two people can't register the same user name during a network partition",
   needs: { etcd: 'etcd-server' },
   expected: { 'owners of "ada"': 1, 'owners of "dora"': 1 },
+  outcome: 'Berlin made its visitors wait out the partition, so each name has one owner.',
   controls: [
     {
+      name: 'without waiting',
       change: 'a disconnected server confirms the name instead of making the visitor wait',
       edits: [['server.ts', "c.text('has to wait', 503)", "c.text('is yours')"]],
       harm: { 'owners of "ada"': 2 },
+      damage: 'Each side of the partition gave "ada" away, so two accounts have that name.',
     },
   ],
   async drive(app, context) {

@@ -20,8 +20,11 @@ export const story = defineStory({
   needs: POSTGRES_NEEDS,
   isStandalone: true,
   expected: { products: 1, 'product names': 1, 'queued newsletters': 1 },
+  outcome:
+    "The database rejected both frozen workers' writes, so there's one product and one newsletter.",
   controls: [
     {
+      name: 'without follow',
       change: 'strategy.ts runs the same jobs without follow',
       edits: [
         [
@@ -31,6 +34,8 @@ export const story = defineStory({
         ],
       ],
       harm: { products: 2, 'queued newsletters': 2 },
+      damage:
+        'Both frozen workers finished their tasks, so the product and the newsletter exist twice.',
     },
   ],
   async drive(app, context) {
