@@ -1,5 +1,5 @@
-// A bot that replies to each line of inbox.txt. Only the elected leader replies.
-import { readFile } from 'node:fs/promises';
+// A bot that replies to each line of inbox.txt in outbox.txt. Only the elected leader replies.
+import { appendFile, readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { HoldfastError } from 'holdfast';
@@ -33,5 +33,6 @@ await holdfast.election('bot').lead(async ({ signal }) => {
 async function answer(message: string): Promise<void> {
   console.log(`thinks about "${message}"`);
   await sleep(2_000);
+  await appendFile('outbox.txt', `Re: ${message}\n`);
   console.log(`answers "${message}"`);
 }

@@ -6,7 +6,7 @@ import { guardMetadata, openWitnesses } from '@holdfast/byzantine';
 
 const { SEQUENCER_URL = 'http://127.0.0.1:8430' } = process.env;
 
-console.log(`believes ${await readCertified()}`);
+console.log(`believes ${(await readCertified()).join(', ') || 'that there are no orders'}`);
 
 /** Throws if an order is altered, outdated, or missing. Ignores files that were never certified. */
 async function readCertified(): Promise<string[]> {

@@ -12,7 +12,7 @@ console.log(`1. Three etcd members are running, and ${leader.name} is the Raft l
 // Alice can only reach the leader, and Bob can only reach the other two members.
 const alice = await connect(urlOf([leader]), { holder: 'alice', ttl: '5s', log: () => {} });
 const bob = await connect(urlOf(followers), { holder: 'bob', ttl: '5s', log: () => {} });
-const folder = `${cluster.directory}/account`;
+const folder = process.env.ACCOUNT_DIRECTORY ?? `${cluster.directory}/account`;
 const account = await guardFiles(folder, { locks: bob, lock: 'account' });
 const write = (grant: string, balance: string) =>
   account.withFence(grant, (files) => files.write('balance', balance));

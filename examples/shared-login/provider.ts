@@ -10,5 +10,6 @@ createServer(async (request, response) => {
   const shown = await text(request);
   // A reused token may have been stolen, so revoke the login.
   valid = shown === valid ? randomUUID() : undefined;
+  console.log(valid ? 'issues a new refresh token' : 'sees an old token, and REVOKES the login');
   response.writeHead(valid ? 200 : 401).end(valid);
 }).listen(port, '127.0.0.1', () => console.log(`listening on ${port}`));

@@ -1,7 +1,7 @@
-// Records which tickets have been used. It rejects a gate's requests once a gate with a newer
-// fencing token has checked the same ticket.
+// Records which tickets have been used, and at which gate. It rejects a gate's requests once a gate
+// with a newer fencing token has checked the same ticket.
 import { existsSync } from 'node:fs';
-import { mkdir, writeFile } from 'node:fs/promises';
+import { appendFile, mkdir } from 'node:fs/promises';
 import { serve } from '@hono/node-server';
 import { guardHttp } from 'holdfast/guard/http';
 import { Hono } from 'hono';
@@ -12,8 +12,9 @@ await mkdir('tickets', { recursive: true });
 
 const app = new Hono().on(['GET', 'PUT'], '/tickets/:id{[0-9]+}', async (c) => {
   const ticket = `tickets/${Number(c.req.param('id'))}`;
+  const gate = await c.req.text();
   const work = async () => {
-    if (c.req.method === 'PUT') await writeFile(ticket, 'used', { flush: true });
+    if (c.req.method === 'PUT') await appendFile(ticket, `${gate}\n`, { flush: true });
     return existsSync(ticket) ? 'used' : 'valid';
   };
   return c.text(await guard.withFence(c.req.raw, work, { resource: ticket, response: c }));

@@ -14,6 +14,12 @@ import type { ExampleStory } from './examples/support/story.ts';
 /** Examples spend most of their time waiting for leases to expire, so several can run at once. */
 const SIDE_BY_SIDE = 3;
 
+/**
+ * Without `--long`, an example should print about 60 lines at most. This limit leaves some room,
+ * because a slow machine adds a few lines to the examples that run on a timer.
+ */
+const LINES_MAX = 65;
+
 const all: ExampleStory[] = await Promise.all(
   EXAMPLES.map(async (name) => (await import(`./examples/${name}.ts`)).story),
 );
@@ -65,13 +71,21 @@ async function judge(
   if (story.hasHosts && !Network.isPermitted()) return [`skipped: ${NO_NETWORK}`, 'skipped'];
   const beganMs = performance.now();
   const lines: string[] = [];
-  const log = (line: string): void => void lines.push(line);
+  let defaultLines = 0;
+  const logLong = (text: string): void => void lines.push(text);
+  const log = (text: string): void => {
+    defaultLines += text.split('\n').length;
+    logLong(text);
+  };
   const report = await story
-    .tell({ ...context, long: true, log })
-    .catch((error) => log(error.stack));
-  const verdict = report?.ok ? 'held' : 'FAILED';
-  context.log(`${story.name}: ${verdict}, ${Math.round((performance.now() - beganMs) / 1_000)} s`);
-  if (!report?.ok) context.log(lines.join('\n'));
+    .tell({ ...context, long: true, log }, logLong)
+    .catch((error) => logLong(error.stack));
+  if (defaultLines > LINES_MAX)
+    logLong(`TOO LONG: ${defaultLines} lines without --long, but the limit is ${LINES_MAX}`);
+  const verdict = report?.ok && defaultLines <= LINES_MAX ? 'held' : 'FAILED';
+  const seconds = Math.round((performance.now() - beganMs) / 1_000);
+  context.log(`${story.name}: ${verdict}, ${seconds} s, ${defaultLines} lines without --long`);
+  if (verdict === 'FAILED') context.log(lines.join('\n'));
   const harm = Object.entries(report?.control ?? {}).map((entry) => entry.join(': '));
   return [verdict, harm.join('; ')];
 }

@@ -3,11 +3,12 @@
  * Chromium books the same seat through another.
  */
 
+import pg from 'pg';
 import { chromium } from 'playwright-core';
 import { freePort } from '#support/servers/daemon.ts';
 import { locate } from '../../../../scripts/packages.mjs';
 import { POSTGRES_NEEDS } from './support/services.ts';
-import { defineStory, withoutGuard } from './support/story.ts';
+import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'booking',
@@ -22,15 +23,23 @@ export const story = defineStory({
   },
   outcome: 'Ben is the only guest on seat B4, and Adelheid was told that her booking failed.',
   controls: [
-    withoutGuard('server.ts', 'postgres', {
+    {
+      name: 'without the guard',
+      change:
+        "server.ts locks the seat and opens a transaction, but the database doesn't check the lock",
+      edits: [
+        ['server.ts', 'holdfast.withLock(', 'holdfast.locks.withLock('],
+        ['server.ts', '`, async (tx) => {', '`, () => orm.transaction(async (tx) => {'],
+        ['server.ts', "return 'booked';\n  })", "return 'booked';\n  }))"],
+      ],
       harm: { 'guests on seat B4': 'Adelheid, Ben' },
       damage: 'Seat B4 is double-booked. The bookings table has both Adelheid and Ben in it.',
-    }),
+    },
   ],
   async drive(app, { cleanup }) {
     const ports = [await freePort(), await freePort(), await freePort()];
     const [first = '', second = '', third = ''] = ports.map((port) => `http://127.0.0.1:${port}`);
-    const all = app.start('npm start', 'start.ts', {
+    const all = app.start('replicas', 'start.ts', {
       env: { PORTS: ports.join() },
       pauseAt: { bytes: 'Adelheid' },
     });
@@ -48,21 +57,27 @@ export const story = defineStory({
     await page.goto(second);
 
     const body = new URLSearchParams({ customer: 'Adelheid' });
+    app.say('asks replica-1 for seat B4', 'adelheid');
     const late = fetch(`${first}/seats/B4`, { method: 'POST', headers: { origin: first }, body });
     late.catch(() => {});
     await all.paused();
+    app.say('asks replica-2 for seat B4', 'ben');
     await page.getByLabel('Your name').fill('Ben');
     await page.getByRole('button', { name: 'B4' }).click();
     app.say(String(await page.getByText('is yours').textContent()), 'ben');
     await all.resume();
     const result = new URL((await late).url).searchParams.get('result');
+    const [, host] = await all.printed(/Its data is in (\S+)/);
+    const pool = new pg.Pool({ host, user: 'postgres', database: 'postgres' });
+    const { rows } = await pool
+      .query("select customer from bookings where seat = 'B4' order by 1")
+      .finally(() => pool.end());
+    const guests = rows.map(({ customer }) => customer).join(', ');
+    app.highlight(`has seat B4 booked for ${guests}`, 'database');
 
     await page.goto(third);
     await page.getByRole('button', { name: 'Run it now' }).click();
     app.say(String(await page.getByRole('listitem').first().textContent()), 'report');
-    const guests = String(
-      await page.getByRole('button', { name: 'B4' }).locator('small').textContent(),
-    );
     const reports = await page.getByRole('listitem').count();
     await page.getByRole('link', { name: 'Console' }).click();
     await page
@@ -71,7 +86,7 @@ export const story = defineStory({
       .click();
     await page.getByText('nightly-report').first().waitFor();
     return {
-      'guests on seat B4': guests.split(', ').sort().join(', '),
+      'guests on seat B4': guests,
       'response to Adelheid': String(result),
       'reports from one run': reports,
       'console without a login': (await fetch(`${third}/admin/locks`)).status,

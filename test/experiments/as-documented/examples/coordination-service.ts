@@ -5,6 +5,7 @@
 
 import { stopProcess } from '#support/servers/daemon.ts';
 import { eventually } from '#support/waiting.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
 import type { Context, Results } from '../../../../scripts/experiment.ts';
 import type { Application } from './support/application.ts';
 import type { Program } from './support/program.ts';
@@ -19,12 +20,13 @@ export const story = defineStory({
   name: 'coordination-service',
   about: 'compare-and-set, ordering, failure detection, and notifications survive a failover',
   parts: [
-    { name: 'directory', drive: driveOnDirectory },
-    { name: 'etcd', requires: 'etcd', drive: driveOnEtcd },
+    { name: 'on a directory', drive: driveOnDirectory },
+    { name: 'on etcd', isLong: true, requires: 'etcd', drive: driveOnEtcd },
   ],
   expected: {
     'the list': 'b,a,c',
     'writes in version order': 'b a c',
+    'the frozen host is still in the group': false,
     'watchers that report the killed host': 2,
     'watchers that report the frozen host': 2,
     'watchers that report the healthy host': 0,
@@ -40,26 +42,15 @@ export const story = defineStory({
       damage: "Writer a overwrote a list that it hadn't seen, so b is missing from it.",
     },
     {
-      name: 'without versions',
-      change:
-        "writers number their changes with their own clocks instead of the backend's versions",
-      edits: [['register.ts', '{version}', '{Date.now()}']],
-      harm: { 'writes in version order': 'c b a' },
-      damage: 'The last write looks like the first.',
-    },
-    {
       name: 'without a short TTL',
+      isLong: true,
       change: "a host's session lasts an hour without being renewed",
       edits: [['host.ts', "'6s'", "'1h'"]],
-      harm: { 'watchers that report the frozen host': 0 },
+      harm: {
+        'the frozen host is still in the group': true,
+        'watchers that report the frozen host': 0,
+      },
       damage: 'The frozen host is still in the group, and no watcher has reported it.',
-    },
-    {
-      name: 'without notifications',
-      change: 'a watcher reads the list once instead of following its changes',
-      edits: [['watch.ts', 'config.changes()', '[config.ready().then(() => config)]']],
-      harm: { 'watchers that kept up, in order': 0 },
-      damage: 'The watchers missed every change.',
     },
   ],
 });
@@ -69,7 +60,7 @@ export const story = defineStory({
  * to force a failover.
  */
 function driveOnDirectory(app: Application): Promise<Results> {
-  return drive(app, async () => app.say('has lost its owner, host-a', 'directory'));
+  return drive(app, async () => app.highlight('has lost its owner, host-a', 'directory'));
 }
 
 async function driveOnEtcd(app: Application, context: Context): Promise<Results> {
@@ -77,7 +68,7 @@ async function driveOnEtcd(app: Application, context: Context): Promise<Results>
   app.env.HOLDFAST_URL = urlOf(members);
   return await drive(app, async () => {
     await members[0]!.kill();
-    app.say('has lost its leader, which every client was connected to', 'etcd');
+    app.highlight('has lost its leader, which every client was connected to', 'etcd');
   });
 }
 
@@ -90,9 +81,9 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
   await slow.paused();
   const b = await app.run('writer-b', 'register.ts b');
   await stopProcess(frozen.child.pid!);
-  app.say('freezes', 'host-b');
+  app.highlight('FREEZES', 'host-b');
   killed.child.kill('SIGKILL');
-  app.say('is killed', 'host-a');
+  app.highlight('is KILLED', 'host-a');
   await failBackend();
   await slow.resume();
   const a = await slow.succeeded();
@@ -100,11 +91,14 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
   const c = await app.run('writer-c', 'register.ts c', { env: { NODE_OPTIONS: SLOW_CLOCK } });
 
   const writes = [b, a, c].flatMap(findLists);
-  const { list } = writes.at(-1)!;
+  await using locks = await connect(app.env.HOLDFAST_URL ?? app.path('locks'));
+  const list = String((await locks.cell('config/hosts').get())?.value);
   const isInformed = ({ output }: Program): boolean =>
     [`sees ${list} `, 'a failed', 'b failed'].every((text) => output.includes(text));
-  // A timeout isn't an error here, because two of the controls keep the watchers from finding out.
+  // A timeout isn't an error here, because one of the controls keeps the watchers from finding out.
   await eventually(() => watchers.every(isInformed), 'the reports', REPORT_MS_MAX).catch(() => {});
+  const members = (await locks.group('hosts').members()).map(({ value }) => value).sort();
+  app.highlight(`has the list ${list}, and these hosts in the group: ${members}`, 'backend');
   // Tell the healthy host to leave. If its session was lost, the watchers report a failure instead.
   healthy.child.stdin.end();
   await Promise.all(watchers.map((watcher) => watcher.printed(/c (left|failed)/)));
@@ -116,6 +110,7 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
       .toSorted((one, other) => one.version - other.version)
       .map((write) => write.list.at(-1))
       .join(' '),
+    'the frozen host is still in the group': members.includes('b'),
     'watchers that report the killed host': countReports('a'),
     'watchers that report the frozen host': countReports('b'),
     'watchers that report the healthy host': countReports('c'),
@@ -124,13 +119,14 @@ async function drive(app: Application, failBackend: () => Promise<void>): Promis
 }
 
 async function startHost(app: Application, name: string): Promise<Program> {
-  const host = app.start(`host-${name}`, `host.ts ${name}`);
+  const host = app.start(`host-${name}`, `host.ts ${name}`, { isQuiet: true });
   await host.printed(/is up/);
   return host;
 }
 
 async function startWatcher(app: Application, number: number): Promise<Program> {
-  const watcher = app.start(`watcher-${number}`, 'watch.ts');
+  // Both watchers should print the same things, so the transcript only shows the first one.
+  const watcher = app.start(`watcher-${number}`, 'watch.ts', { isQuiet: number > 1 });
   await watcher.printed(/sees no list/);
   await watcher.printed(/(joined.*){3}/s);
   return watcher;

@@ -23,8 +23,10 @@ export const story = defineStory({
       ['anna', 'deposit.ts 30'],
       ['ben', 'deposit.ts 50'],
     );
+    const balance = Number(app.read('account/balance'));
+    app.highlight(`has a balance of ${balance}`, 'account');
     return {
-      'balance at the end': Number(app.read('account/balance')),
+      'balance at the end': balance,
       'stale writes rejected': countStale(late),
     };
   },

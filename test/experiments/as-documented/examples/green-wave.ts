@@ -24,7 +24,13 @@ export const story = defineStory({
     app.env.HOLDFAST_URL = `etcd://${cluster.urls.map((url) => new URL(url).host)}`;
     const ports = [await freePort(), await freePort(), await freePort()];
     const lights = await Promise.all(
-      ports.map((port, i) => app.serve(`light-${i + 1}`, `light.ts ${port}`, { isQuiet: i > 0 })),
+      ports.map((port, i) =>
+        app.serve(
+          `light-${i + 1}`,
+          `light.ts ${port}`,
+          i > 0 ? { isQuiet: true } : { highlight: /AND/ },
+        ),
+      ),
     );
     const command = `coordinator.ts ${ports.join(' ')}`;
     const former = app.start('former', command, { pauseAt: { bytes: 'green side' } });
@@ -33,12 +39,13 @@ export const story = defineStory({
     await cluster.members[2]!.kill();
     const rebooted = await cluster.members[2]!.restart();
     cleanup(() => rebooted.stop());
-    app.say('A cluster member is killed, and restarts with the votes it saved to disk.');
+    app.highlight('has a member KILLED, which restarts with the votes that it saved', 'etcd');
     app.start('next', command);
     const first = lights[0]!;
     await first.printed(/green main.*green main/s);
     await former.resume();
     await first.printed(/green main.*green main.*red/s);
+    // A light's output stands in for its lamps.
     return { 'conflicting greens': first.output.match(/AND/g)?.length ?? 0 };
   },
 });

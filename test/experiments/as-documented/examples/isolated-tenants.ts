@@ -34,6 +34,7 @@ export const story = defineStory({
   controls: [
     {
       name: 'without separate databases',
+      isLong: true,
       change: "the florist is given the bakery's database and role",
       edits: [
         [
@@ -52,7 +53,7 @@ export const story = defineStory({
     },
     {
       name: 'without revoke',
-      change: "every role can connect to every database, which is PostgreSQL's default",
+      change: "setup.ts lets every role connect to every database, which is PostgreSQL's default",
       edits: [['setup.ts', 'await admin.query(`revoke', '// (`revoke']],
       harm: { "florist blocks bakery's lock": true },
       damage:
@@ -76,30 +77,31 @@ export const story = defineStory({
 
     const first = startWorker(app, 'bakery');
     const oldGrants = await findGrants(first);
-    let current = await bakery.send("the first worker's", oldGrants);
+    await bakery.send('current', oldGrants);
     const intrusion = await intrude(app);
-    const replayed = await florist.send("the bakery's", oldGrants);
+    await florist.send("the bakery's", oldGrants);
     const rival = startWorker(app, 'florist');
     const [outcome] = await rival.printed(/has to wait|leads scheduler/);
-    app.say(outcome === 'has to wait' ? outcome : 'gets its own lock and leader', 'florist');
+    if (outcome === 'has to wait') app.highlight("has to wait for the bakery's lock", 'florist');
+    else app.say('gets its own lock and leader, under the same names', 'florist');
     await Promise.all([rival, first].map(({ child }) => endProcess(child)));
-    app.say('loses its first worker', 'bakery');
+    app.say('replaces its worker, which makes the first grants old', 'bakery');
 
     const second = startWorker(app, 'bakery');
-    current += await bakery.send("the second worker's", await findGrants(second));
+    await bakery.send('current', await findGrants(second));
     await Promise.all([second, bakery.program].map(({ child }) => endProcess(child)));
     await killServer(server);
-    app.say("crashes along with the bakery's ledger, and both restart", 'postgres');
+    app.highlight("CRASHES along with the bakery's ledger, and both restart", 'postgres');
     server = await server.restart();
     const recovered = await startLedger(app, 'bakery');
-    const old = await recovered.send("the first worker's", oldGrants);
-    current += await recovered.send("a new worker's", await findGrants(startWorker(app, 'bakery')));
+    await recovered.send('old', oldGrants);
+    await recovered.send('current', await findGrants(startWorker(app, 'bakery')));
     return {
       'florist has to wait for bakery': outcome === 'has to wait',
       ...intrusion,
-      "bakery's grants accepted by florist": replayed,
-      'old grants accepted after a crash': old,
-      'current grants accepted': current,
+      "bakery's grants accepted by florist": await countEntries(app, 'florist', "the bakery's"),
+      'old grants accepted after a crash': await countEntries(app, 'bakery', 'old'),
+      'current grants accepted': await countEntries(app, 'bakery', 'current'),
     };
   },
 });
@@ -128,34 +130,61 @@ async function findGrants(worker: Program): Promise<Record<string, string>> {
 async function startLedger(app: Application, tenant: Tenant) {
   const url = await app.assignPort('PORT');
   const program = await app.serve(tenant, 'ledger.ts', { env: envOf(app, tenant), isQuiet: true });
-  /** Sends one entry with each grant, and returns how many were accepted. */
-  const send = async (whose: string, grants: Record<string, string>): Promise<number> => {
-    let accepted = 0;
+  /** Sends one entry with each grant. The entry's text says which kind of grant it came with. */
+  const send = async (kind: string, grants: Record<string, string>): Promise<void> => {
+    const responses = new Set<string>();
     for (const [name, grant] of Object.entries(grants)) {
       const headers = { 'holdfast-token': grant, connection: 'close' };
-      const response = await fetch(`${url}/${name}`, { method: 'POST', headers, body: whose });
-      app.say(`is sent ${whose} grant for "${name}": ${await response.text()}`, tenant);
-      if (response.ok) accepted++;
+      const response = await fetch(`${url}/${name}`, { method: 'POST', headers, body: kind });
+      responses.add(await response.text());
     }
-    return accepted;
+    const line = `is sent two ledger entries with ${kind} grants: ${[...responses].join(', ')}`;
+    if (kind === 'current') app.say(line, tenant);
+    else app.highlight(line, tenant);
   };
   return { program, send };
+}
+
+async function countEntries(app: Application, tenant: Tenant, kind: string): Promise<number> {
+  const pool = new pg.Pool({ connectionString: app.read(`${tenant}.url`) });
+  const { rows } = await pool
+    .query('select from ledger where entry = $1', [kind])
+    .finally(() => pool.end());
+  return rows.length;
 }
 
 /** Uses the florist's login on the bakery's database, with raw SQL instead of Holdfast. */
 async function intrude(app: Application): Promise<Results> {
   const client = new pg.Client(new URL('/bakery', app.read('florist.url')).href);
-  const report = (error: Error): undefined =>
-    void app.say(`is stopped: ${error.message}`, 'florist');
+  const attempt = async <T>(action: string, result: Promise<T>): Promise<T | undefined> => {
+    const outcome = await result.then(
+      () => 'succeeds',
+      (error: Error) => error.message,
+    );
+    app.say(`tries to ${action}: ${outcome}`, 'florist');
+    return await result.catch(() => undefined);
+  };
   try {
-    app.say("tries to read and block the bakery's locks", 'florist');
-    const isConnected = await client.connect().then(() => true, report);
-    const query = (sql: string) => (isConnected ? client.query(sql).catch(report) : undefined);
-    const locks = await query("select name from holdfast.lock_request where state = 'held'");
-    await query("select pg_advisory_lock(hashtextextended('export', 1214))");
+    let locksRead = 0;
+    if (
+      await attempt(
+        "connect to the bakery's database",
+        client.connect().then(() => true),
+      )
+    ) {
+      const read = "select name from holdfast.lock_request where state = 'held'";
+      locksRead = (await attempt("read the bakery's locks", client.query(read)))?.rowCount ?? 0;
+      const block = "select pg_advisory_lock(hashtextextended('export', 1214))";
+      await attempt(
+        'take the advisory lock behind the bakery\'s "export" lock',
+        client.query(block),
+      );
+    }
+    const hasFailed = await isBlocked(app.read('bakery.url'), 'export');
+    app.highlight(`${hasFailed ? 'times out waiting for' : 'gets'} its "export" lock`, 'bakery');
     return {
-      "bakery's locks that florist reads": locks?.rowCount ?? 0,
-      "florist blocks bakery's lock": await isBlocked(app.read('bakery.url'), 'export'),
+      "bakery's locks that florist reads": locksRead,
+      "florist blocks bakery's lock": hasFailed,
     };
   } finally {
     await client.end();

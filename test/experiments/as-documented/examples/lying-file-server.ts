@@ -1,5 +1,5 @@
 /**
- * A dishonest file server alters an order, hides it, and replays yesterday's version along with the
+ * A dishonest file server alters an order, forges it, hides it, and replays yesterday's version along with the
  * proofs that were valid then. The auditor must catch each lie.
  */
 
@@ -16,9 +16,10 @@ export const story = defineStory({
   name: 'lying-file-server',
   about: 'witnesses let a client detect a file server that lies about a directory',
   expected: {
-    'after a late upload': 'believes 42.txt: paid',
+    'after a late upload': 'paid',
     'the truth': 'believed',
     'altered content': 'caught',
+    'a forged file': 'caught',
     'a hidden file': 'caught',
     'an old state': 'caught',
   },
@@ -26,16 +27,17 @@ export const story = defineStory({
   controls: [
     {
       name: 'without the witnesses',
-      change: 'the auditor trusts whatever the server returns',
+      change:
+        "audit.ts still checks each file's hash, but gets the list of hashes from the file server",
       edits: [
         [
           'audit.ts',
-          'await readCertified()',
-          "fs.readdirSync('orders').map((name) => fs.readFileSync('orders/' + name))",
+          'await metadata.list()',
+          "fs.readdirSync('orders').map((sha256) => ({ path: '42.txt', sha256 }))",
         ],
       ],
       harm: {
-        'altered content': 'believed',
+        'a forged file': 'believed',
         'a hidden file': 'believed',
         'an old state': 'believed',
       },
@@ -75,11 +77,13 @@ export const story = defineStory({
     );
     const afterLateUpload = await app.run('auditor', 'audit.ts');
 
-    const show = async (content?: string, named = 'paid', env = {}): Promise<string> => {
-      app.say(`shows order 42 as ${content ?? 'missing'}`, 'server');
+    const show = async (lie: string, content?: string, { named = content, env = {} } = {}) => {
+      app.highlight(lie, 'server');
       rmSync(app.path('orders'), { recursive: true });
       mkdirSync(app.path('orders'));
-      const file = `orders/${createHash('sha256').update(named).digest('hex')}`;
+      const file = `orders/${createHash('sha256')
+        .update(named ?? '')
+        .digest('hex')}`;
       if (content) writeFileSync(app.path(file), content);
       const auditor = app.start('auditor', 'audit.ts', { env });
       await auditor.ended();
@@ -87,11 +91,19 @@ export const story = defineStory({
       return word === 'believes' ? 'believed' : 'caught';
     };
     return {
-      'after a late upload': afterLateUpload.trim(),
-      'the truth': await show('paid'),
-      'altered content': await show('refunded'),
-      'a hidden file': await show(undefined),
-      'an old state': await show('unpaid', 'unpaid', yesterday),
+      'after a late upload': afterLateUpload
+        .match(/(?<=: )\w+/g)!
+        .sort()
+        .join(', '),
+      'the truth': await show('tells the truth: order 42 is paid', 'paid'),
+      'altered content': await show('changes the file to "refunded"', 'refunded', {
+        named: 'paid',
+      }),
+      'a forged file': await show('also renames the file to match its new hash', 'refunded'),
+      'a hidden file': await show('hides the order'),
+      'an old state': await show('replays the unpaid order and its proofs', 'unpaid', {
+        env: yesterday,
+      }),
     };
   },
 });

@@ -1,4 +1,4 @@
-/** The example partitions its own etcd cluster, so this story only reads what it prints. */
+/** The example partitions its own etcd cluster, so this story only has to check the outcome. */
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
@@ -23,17 +23,20 @@ export const story = defineStory({
     }),
   ],
   async drive(app, { cleanup }) {
-    const program = app.start('npm start', 'partition.ts');
+    const program = app.start('npm start', 'partition.ts', {
+      env: { ACCOUNT_DIRECTORY: app.path('account') },
+      highlight: /network splits|stale write/,
+    });
     // Send SIGTERM rather than SIGKILL, so that the program can stop the etcd members it started.
     cleanup(() => program.stop());
     const output = await program.succeeded();
-    const numberAfter = (text: string) => Number(new RegExp(`${text} (\\d+)`).exec(output)![1]);
-    const tokenOf = (client: string) => numberAfter(`${client} gets the lock with token`);
+    const tokenOf = (client: string) =>
+      Number(new RegExp(`${client} gets the lock with token (\\d+)`).exec(output)![1]);
     return {
       'the minority grants a lock': !output.includes("The minority can't grant a lock"),
       'the majority grants a higher token': tokenOf('Bob') > tokenOf('Alice'),
       'stale writes rejected': countStale(output),
-      'balance at the end': numberAfter('The balance is'),
+      'balance at the end': Number(app.read('account/balance')),
     };
   },
 });

@@ -10,7 +10,7 @@ export const story = defineStory({
   about: "a frozen Medusa process can't reserve the last item, or block another buyer",
   needs: POSTGRES_NEEDS,
   isStandalone: true,
-  expected: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': true },
+  expected: { 'lamps reserved (1 in stock)': 1, 'reserved while the first buyer is frozen': 1 },
   outcome:
     "The second buyer reserved the only lamp, and the frozen buyer's reservation was rejected.",
   controls: [
@@ -20,7 +20,7 @@ export const story = defineStory({
       edits: [['provider.ts', '.follow(keys, ', '.locks.withLock(keys, ']],
       // Medusa locks the inventory row, so the frozen buyer blocks the second buyer instead of
       // causing an oversell.
-      harm: { 'lamps reserved (1 in stock)': 1, 'the second buyer is served': false },
+      harm: { 'lamps reserved (1 in stock)': 1, 'reserved while the first buyer is frozen': 0 },
       damage:
         'The frozen buyer blocked the second buyer, and then reserved the lamp after its lock had expired.',
     },
@@ -28,15 +28,24 @@ export const story = defineStory({
   async drive(app, context) {
     const database = await startDatabase(app, context);
     await app.run('setup', 'setup.ts', { isQuiet: true });
-    const [, second] = await app.overtake(
-      { bytes: 'insert into "reservation_item"' },
-      ['first', 'buy.ts'],
-      ['second', 'buy.ts'],
-    );
-    const { stdout } = await database.psql('select sum(quantity) from reservation_item');
+    const countLamps = async (): Promise<number> => {
+      const { stdout } = await database.psql(
+        'select coalesce(sum(quantity), 0) from reservation_item',
+      );
+      app.highlight(`has ${stdout} of 1 lamp reserved`, 'database');
+      return Number(stdout);
+    };
+    const first = app.start('first', 'buy.ts', {
+      pauseAt: { bytes: 'insert into "reservation_item"' },
+    });
+    await first.paused();
+    await app.run('second', 'buy.ts');
+    const meanwhile = await countLamps();
+    await first.resume();
+    await first.ended();
     return {
-      'lamps reserved (1 in stock)': Number(stdout),
-      'the second buyer is served': second.includes('gets a lamp'),
+      'reserved while the first buyer is frozen': meanwhile,
+      'lamps reserved (1 in stock)': await countLamps(),
     };
   },
 });

@@ -34,11 +34,17 @@ export const story = defineStory({
     const listBills = () => ask("select string_agg(customer, ',' order by customer) from bills");
     app.env.HOLDFAST_DATABASE = database.url;
     app.env.PROVIDER_URL = await app.assignPort('PORT');
-    const broken = await app.serve('provider', 'provider.ts', { env: { BROKEN_CUSTOMER: 'ada' } });
+    const highlight = /^charges/;
+    const broken = await app.serve('provider', 'provider.ts', {
+      env: { BROKEN_CUSTOMER: 'ada' },
+      highlight,
+    });
+    app.say('fails every request for ada', 'provider');
     const red = app.start('red', 'service.ts', { pauseAt: { line: 'return await answer.text' } });
     await red.printed(/waits/);
     await until('select count(*) = 1 from holdfast_guard.schedules');
-    app.start('operator', 'holdfast cron run billing --extra');
+    app.say('starts the billing run', 'operator');
+    app.start('operator', 'holdfast cron run billing --extra', { isQuiet: true });
     await red.paused();
     app.start('blue', 'service.ts');
     // Wait until Ada's job is the only one left, and has failed more often than the default of
@@ -51,10 +57,12 @@ export const story = defineStory({
     await red.stop();
 
     await broken.stop();
-    const repaired = await app.serve('provider', 'provider.ts');
+    app.say('is repaired', 'provider');
+    const repaired = await app.serve('provider', 'provider.ts', { highlight });
     const isDone = "select bool_and(state = 'completed') from holdfast_guard.jobs";
     await until(isDone);
-    await app.run('operator', 'holdfast cron run billing --extra');
+    app.say('starts a second billing run for the same month', 'operator');
+    await app.run('operator', 'holdfast cron run billing --extra', { isQuiet: true });
     await until(isDone);
     const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
     return {

@@ -3,6 +3,10 @@
  * merge their changes.
  */
 import { rmSync } from 'node:fs';
+import {
+  GrowOnlySet,
+  ObservedRemoveSet,
+} from '../../../../packages/holdfast/src/client/offline/index.ts';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
@@ -28,23 +32,26 @@ export const story = defineStory({
   ],
   async drive(app) {
     const change = (machine: string, command: string) => {
-      app.say(`> ${command}`, machine);
-      return app.run(machine, `settings.ts ${machine} ${command}`);
+      app.say(`runs ${command}`, machine);
+      return app.run(machine, `settings.ts ${machine} ${command}`, { isQuiet: true });
     };
     await change('berlin', 'add-key anna');
     await change('rome', 'merge berlin');
-    await app.run('theatre', 'reserve.ts');
+    await app.run('theater', 'reserve.ts', { isQuiet: true });
     rmSync(app.path('locks'), { recursive: true });
-    app.say('The machines are offline. Anna leaves the company, and Ben joins it.');
+    app.highlight('Each machine gets five of the ten seats, and then both go OFFLINE.');
     await change('berlin', 'remove-key anna');
     await change('berlin', 'add-module kvm');
     await change('rome', 'add-key ben');
     await change('rome', 'add-module zfs');
+    await change('berlin', 'merge rome');
+    const saved = JSON.parse(app.read('berlin/settings.json'));
+    const modules = [...GrowOnlySet.parse(saved[0])].join();
+    const keys = [...ObservedRemoveSet.parse(saved[1])].join();
+    app.highlight(`has the modules [${modules}] and the keys [${keys}]`, 'berlin');
+
     await app.run('berlin', 'sell.ts berlin ada bea cai dan eva fay');
     await app.run('rome', 'sell.ts rome gus hal ida jon kim leo');
-    const [, modules = '', keys = ''] = /\[(.*)\].*\[(.*)\]/.exec(
-      await change('berlin', 'merge rome'),
-    )!;
     const sales = ['berlin', 'rome'].flatMap((machine) => app.read(`${machine}.sales`).split('\n'));
     return { modules, 'SSH keys': keys, 'seats sold (10 available)': sales.length };
   },

@@ -16,7 +16,8 @@ export const story = defineStory({
   controls: [
     {
       name: 'without the transaction',
-      change: 'server.ts stores a page through the pool, before its checkpoint',
+      change:
+        "server.ts stores a page through the pool, outside its checkpoint's fenced transaction",
       edits: [
         [
           'server.ts',
@@ -32,6 +33,13 @@ export const story = defineStory({
     const database = await startDatabase(app, context);
     app.env.HOLDFAST_DATABASE = database.url;
     const pauseAt = { line: 'stores page', skip: 3 };
+    const listPages = async (): Promise<number[]> => {
+      const { stdout } = await database.psql(
+        "select split_part(name, ' ', 2)::int from products order by 1",
+      );
+      app.highlight(`has pages ${stdout.replaceAll('\n', ' ')}`, 'database');
+      return stdout.split('\n').map(Number);
+    };
     let url = await app.assignPort('PORT');
     const red = await app.serve('red', 'server.ts', { pauseAt });
     const { headers } = await fetch(`${url}/imports`, { method: 'POST', redirect: 'manual' });
@@ -39,23 +47,28 @@ export const story = defineStory({
     const pollUntil = (text: string) =>
       eventually(async () => (await (await fetch(url + path)).text()) === text, text, PATIENCE_MS);
     process.kill(await red.paused(), 'SIGKILL');
-    app.say('is KILLED', 'red');
+    app.highlight('is KILLED', 'red');
 
     await app.assignPort('PORT');
     const green = app.start('green', 'server.ts', { pauseAt });
     await green.paused();
     url = await app.assignPort('PORT');
-    const blue = await app.serve('blue', 'server.ts', { env: { BROKEN_PAGE: '15' } });
+    const blue = await app.serve('blue', 'server.ts', {
+      env: { BROKEN_PAGE: '15' },
+      isQuiet: true,
+    });
     await pollUntil('failed: 15 of 20 pages');
+    app.say('takes over, and gets as far as page 15, which has a bad line', 'blue');
+    await listPages();
     await green.resume();
     await Promise.all([green.stop(), blue.stop()]);
+    await listPages();
 
-    await app.serve('repaired', 'server.ts');
+    await app.serve('repaired', 'server.ts', { isQuiet: true });
     await app.run('operator', `holdfast jobs retry import ${path.split('/').at(-1)}`);
     await pollUntil('completed: 20 of 20 pages');
-    const count = async (what: string) =>
-      Number((await database.psql(`select count(${what}) from products`)).stdout);
-    const pages = await count('distinct name');
-    return { 'pages stored': pages, 'pages stored twice': (await count('*')) - pages };
+    const pages = await listPages();
+    const { size } = new Set(pages);
+    return { 'pages stored': size, 'pages stored twice': pages.length - size };
   },
 });

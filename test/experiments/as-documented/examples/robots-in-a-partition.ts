@@ -31,10 +31,13 @@ export const story = defineStory({
     await neighbor.printed(/waits/);
     await start(3).printed(/waits/);
     network.partition([0, 1]);
-    app.say('Robots 1 and 2 are cut off from the other three hosts.');
+    app.highlight('Robots 1 and 2 are CUT OFF from the other three hosts.');
+    // The pad's output stands in for its coil. Look at what it did after robot 3's first command.
     const [commands] = await pad.printed(/(robot-3.*?){4}/s);
+    const robots = [...new Set(commands.match(/robot-\d/g))].sort();
+    app.highlight(`is powering ${robots.join(' AND ')}`, 'pad');
     return {
-      'robots charging at once': new Set(commands.match(/robot-\d/g)).size,
+      'robots charging at once': robots.length,
       'the minority gets the pad': neighbor.output.includes('has the pad'),
     };
   },

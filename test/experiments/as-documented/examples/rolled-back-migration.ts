@@ -34,9 +34,9 @@ export const story = defineStory({
       const { rows } = await pool.query('select * from price').finally(() => pool.end());
       return `${Object.values(rows[0])} ${Object.keys(rows[0])}`;
     };
-    return {
-      orders: await readPrice(app.env.ORDERS_URL),
-      billing: await readPrice(app.env.BILLING_URL),
-    };
+    const orders = await readPrice(app.env.ORDERS_URL);
+    const billing = await readPrice(app.env.BILLING_URL);
+    app.highlight(`The price is ${orders} in the orders database, and ${billing} in billing.`);
+    return { orders, billing };
   },
 });

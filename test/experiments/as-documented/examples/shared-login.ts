@@ -1,36 +1,48 @@
 /** A process is paused while it has the only valid refresh token. */
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
-import { defineStory, withoutGuard } from './support/story.ts';
+import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'shared-login',
   about:
     'processes that share an OAuth login stay logged in when one pauses during a token refresh',
   needs: POSTGRES_NEEDS,
-  expected: { 'logged out': false, 'the next refresh works': true, 'calls in doubt': 1 },
+  expected: {
+    'the provider accepts the saved token': true,
+    "the worker's refresh is in doubt": true,
+  },
   outcome: "The worker didn't reuse the old refresh token, so the login still works.",
   controls: [
-    withoutGuard('refresh.ts', 'postgres', {
-      harm: { 'logged out': true },
+    {
+      name: 'without the in-doubt check',
+      change: "refresh.ts lets Holdfast repeat a refresh whose outcome isn't known",
+      edits: [['refresh.ts', "timeout: '3s',", "timeout: '3s', idempotentFor: '1h',"]],
+      harm: { 'the provider accepts the saved token': false },
       damage: 'The worker reused the old refresh token, so the provider revoked the login.',
-    }),
+    },
   ],
   async drive(app, context) {
-    await startDatabase(app, context);
+    const database = await startDatabase(app, context);
     app.env.PROVIDER_URL = await app.assignPort('PORT');
     // Try a refresh before the provider is up. Its failure must not block later refreshes.
+    app.say("isn't up yet", 'provider');
     await app.start('early', 'refresh.ts').ended();
-    await app.serve('provider', 'provider.ts');
+    await app.serve('provider', 'provider.ts', { highlight: /REVOKES/ });
     const web = app.start('web', 'refresh.ts', { pauseAt: { line: 'if (!answer.ok)' } });
     await web.paused();
     const meanwhile = await app.start('worker', 'refresh.ts').ended();
     await web.resume();
     await web.ended();
-    const next = await app.start('mailer', 'refresh.ts').ended();
+    await app.start('mailer', 'refresh.ts').ended();
+    const { stdout: body } = await database.psql('select token from login');
+    const { ok } = await fetch(app.env.PROVIDER_URL, { method: 'POST', body });
+    app.highlight(
+      `${ok ? 'accepts' : 'rejects'} the token that's saved in the database`,
+      'provider',
+    );
     return {
-      'logged out': next.includes('revoked the login'),
-      'the next refresh works': next.includes('has refreshed'),
-      'calls in doubt': Number(/in doubt|nobody knows/.test(meanwhile)),
+      'the provider accepts the saved token': ok,
+      "the worker's refresh is in doubt": /in doubt|nobody knows/.test(meanwhile),
     };
   },
 });

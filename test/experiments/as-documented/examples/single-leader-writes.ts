@@ -26,7 +26,8 @@ export const story = defineStory({
       ['red', 'accept.ts order-1'],
       ['blue', 'accept.ts order-2'],
     );
-    const stored = await app.run('green', 'accept.ts');
+    const stored = await (await fetch(`${store.url}/accepted`)).text();
+    app.highlight(`has the list [${stored.match(/order-\d/g)}]`, 'bucket');
     const confirmed = outputs.flatMap((output) => /confirms (\S+)/.exec(output)?.[1] ?? []);
     return {
       'confirmed orders lost': confirmed.filter((order) => !stored.includes(order)).length,

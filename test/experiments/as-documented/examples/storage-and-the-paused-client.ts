@@ -1,13 +1,16 @@
 /** The classic fencing scenario: token 33 reaches the storage service after token 34. */
 import { systemClock } from '../../../../packages/holdfast/src/base/node/system.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
-import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
   name: 'storage-and-the-paused-client',
   about: 'a storage service rejects fencing token 33 because it has already seen token 34',
-  expected: { tokens: '33, 34', 'confirmed updates lost': 0, 'stale writes rejected': 1 },
+  expected: {
+    tokens: '33, 34',
+    'confirmed updates lost': 0,
+    'token 33 is rejected because of 34': true,
+  },
   outcome:
     "The storage service had seen token 34, so it rejected token 33 and kept client 2's update.",
   controls: [
@@ -31,10 +34,14 @@ export const story = defineStory({
       ['client-2', 'client.ts bread'],
     );
     const added = outputs.flatMap((output) => /has added (\w+)/.exec(output)?.[1] ?? []);
+    const list = app.read('list.txt').split('\n');
+    app.highlight(`has the list [${list}]`, 'storage');
     return {
       tokens: outputs.map((output) => /has token (\d+)/.exec(output)?.[1]).join(', '),
-      'confirmed updates lost': added.filter((item) => !app.read('list.txt').includes(item)).length,
-      'stale writes rejected': countStale(outputs[0]),
+      'confirmed updates lost': added.filter((item) => !list.includes(item)).length,
+      'token 33 is rejected because of 34': /Stale fencing token 33: .* seen token 34 /.test(
+        outputs[0],
+      ),
     };
   },
 });

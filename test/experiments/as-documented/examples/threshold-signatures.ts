@@ -41,16 +41,18 @@ export const story = defineStory({
       (name) => `${name}.share`,
     );
     const stolen = files.filter((file) => existsSync(app.path(file)));
-    app.say(`steals ${stolen.join(', ')}`, 'intruder');
+    app.highlight(`steals ${stolen.join(', ')}`, 'intruder');
     writeFileSync(app.path('intruder.policy'), await impersonate(app, context, stolen));
     const intruder = app.start('intruder', 'append.ts', { env: { POLICY: 'intruder.policy' } });
     intruder.child.stdin.end('forged\n');
     await intruder.ended();
     await intruder.printed(/holds the lock|Too few witnesses signed/);
+    const entries = app.read('ledger.txt').replaceAll('\n', ',');
+    app.highlight(`has the entries [${entries}]`, 'ledger');
     return {
       'bytes in the signature': Number(bytes),
       'stolen shares': stolen.length,
-      ledger: app.read('ledger.txt').replaceAll('\n', ','),
+      ledger: entries,
     };
   },
 });

@@ -66,21 +66,28 @@ interface Outline extends Omit<Experiment, 'run'> {
   readonly controls: readonly Control[];
 }
 
+interface Telling extends Context {
+  readonly logLong: Context['log'];
+}
+
 export interface ExampleStory extends Experiment, Outline {
   readonly parts?: readonly Part[];
-  /** Like `run`, but assumes that the packages are already installed in `scratch`. */
-  tell(context: Context): Promise<Report>;
+  /**
+   * Like `run`, but assumes that the packages are already installed in `scratch`. Lines that only
+   * appear with `--long` go to `logLong`, if you pass it.
+   */
+  tell(context: Context, logLong?: Context['log']): Promise<Report>;
 }
 
 export function defineStory(plot: Plot): ExampleStory {
   return {
     ...plot,
-    tell: (context) => tell(plot, context),
+    tell: (context, logLong = context.log) => tell(plot, { ...context, logLong }),
     async run(context) {
       context.log(`Installing Holdfast for a temporary copy of examples/${plot.name}…\n`);
       if (plot.isStandalone) await installStandalone(context.scratch, plot.name);
       else await installFor(context.scratch, [plot.name]);
-      return await tell(plot, context);
+      return await tell(plot, { ...context, logLong: context.log });
     },
   };
 }
@@ -94,16 +101,17 @@ export function withoutGuard(
   guard: string,
   consequence: Pick<Control, 'harm' | 'damage' | 'isLong'>,
 ): Control {
-  const isDatabase = guard === 'postgres' || guard === 'sqlite';
   return {
     name: 'without the guard',
     change: `${file} takes the same locks, but nothing checks its fencing tokens`,
-    edits: [[file, `'holdfast/${isDatabase ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"]],
+    edits: [
+      [file, `'holdfast/${guard === 'postgres' ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"],
+    ],
     ...consequence,
   };
 }
 
-async function tell(plot: Plot, context: Context): Promise<Report> {
+async function tell(plot: Plot, context: Telling): Promise<Report> {
   const isWanted = ({ isLong }: Control | Part): boolean => context.long || !isLong;
   const wanted = { ...plot, controls: plot.controls.filter(isWanted) };
   const report =
@@ -117,9 +125,10 @@ async function tell(plot: Plot, context: Context): Promise<Report> {
   return report;
 }
 
-async function tellParts(plot: Outline, parts: readonly Part[], context: Context): Promise<Report> {
+async function tellParts(plot: Outline, parts: readonly Part[], telling: Telling): Promise<Report> {
   let report: Report = { ok: true, results: {}, control: {} };
-  for (const { name, requires, drive } of parts) {
+  for (const { name, requires, drive, isLong } of parts) {
+    const context = isLong ? { ...telling, log: telling.logLong } : telling;
     if (requires && !installed(requires)) {
       context.log(`Skipping the run ${name}, because \`${requires}\` isn't installed.`);
       report = { ...report, results: { ...report.results, [name]: 'skipped' } };
@@ -142,7 +151,7 @@ function withPrefix(prefix: string, results: Results): Results {
   );
 }
 
-async function tellPart(plot: Outline & Pick<Part, 'drive'>, context: Context): Promise<Report> {
+async function tellPart(plot: Outline & Pick<Part, 'drive'>, context: Telling): Promise<Report> {
   context.log(formatHeading('As written:'));
   const results = await runCopy(plot, context, []);
   let ok = matches(results, plot.expected, context);
@@ -150,10 +159,11 @@ async function tellPart(plot: Outline & Pick<Part, 'drive'>, context: Context): 
 
   const columns = new Map([['as written', results]]);
   const control: Record<string, Results[string]> = {};
-  for (const { name, change, edits, harm, damage } of plot.controls) {
-    context.log(`\n${formatHeading(`Again, ${name}:`)} ${change}.`);
-    const seen = await runCopy(plot, context, edits);
-    if (matches(seen, harm, context)) context.log(formatConclusion('DAMAGE', damage));
+  for (const { name, change, edits, harm, damage, isLong } of plot.controls) {
+    const own = isLong ? { ...context, log: context.logLong } : context;
+    own.log(`\n${formatHeading(`Again, ${name}:`)} ${change}.`);
+    const seen = await runCopy(plot, own, edits);
+    if (matches(seen, harm, own)) own.log(formatConclusion('DAMAGE', damage));
     else ok = false;
     columns.set(name, seen);
     for (const key of Object.keys(harm)) control[`${name}: ${key}`] = seen[key]!;

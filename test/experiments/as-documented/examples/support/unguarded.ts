@@ -2,30 +2,21 @@
  * Stand-ins for the guards, used by the controls. They behave like a careful program that locks but
  * doesn't fence: they use the same locks, transactions, and records, but never compare tokens.
  */
-import { randomUUID } from 'node:crypto';
-import { existsSync } from 'node:fs';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
 import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import {
-  type AcquireOptions,
-  connect,
-  type Grant,
-  type LockClient,
-  type LockClientOptions,
-} from 'holdfast';
+import { type AcquireOptions, connect, type Grant, type LockClient } from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
-import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
 import type { Redis } from 'ioredis';
 import type { Pool } from 'pg';
 
 export { varnishCache } from 'holdfast/guard/cache';
 
-type Callback = (handle: unknown, grant?: Grant | { scheduledAt: Date }) => Promise<unknown>;
+type Callback = (handle: unknown, grant?: Grant) => Promise<unknown>;
 type Transact = (callback: Callback) => Promise<unknown>;
 type Options = { readonly locks: LockClient };
 
@@ -50,37 +41,10 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
   return lockOnly(options, (callback) => callback({ read, write }));
 }
 
-/** On SQLite, the first argument is a function that opens the database. */
-export function createHoldfast(
-  client: Pool | (() => unknown),
-  options?: Options & LockClientOptions,
-): object {
-  return typeof client === 'function' ? onSqlite(options) : onPostgres(client, options);
-}
-
-async function onSqlite({ ttl }: LockClientOptions = {}): Promise<object> {
-  const locks = await connect('./locks', { ttl });
-  async function effect(id: string, call: EffectCallback): Promise<void> {
-    if (existsSync(id)) return;
-    await call({ idempotencyKey: id });
-    await writeFile(id, '');
-  }
-  return {
-    effect,
-    election: locks.election.bind(locks),
-    [Symbol.asyncDispose]: () => locks.close(),
-  };
-}
-
-async function onPostgres(
-  client: Pool | { transaction: Transact },
-  { lock: _unchecked, ...options }: (Options | LockClientOptions) & { readonly lock?: string } = {},
-): Promise<object> {
-  const locks =
-    'locks' in options ? options.locks : await connect(process.env.DATABASE_URL, options);
-  const transact: Transact = async (callback) => {
-    if ('transaction' in client) return await client.transaction(callback);
-    const tx = await client.connect();
+export async function createHoldfast(pool: Pool): Promise<object> {
+  const locks = await connect(pool.options.connectionString);
+  return lockOnly({ locks }, async (callback) => {
+    const tx = await pool.connect();
     try {
       await tx.query('begin');
       const result = await callback(tx);
@@ -89,28 +53,7 @@ async function onPostgres(
     } finally {
       tx.release(true);
     }
-  };
-  return {
-    ...lockOnly({ locks }, transact),
-    schedule(name: string, when: string, callback: Callback) {
-      const run = (scheduledAt: Date) => transact((tx) => callback(tx, { scheduledAt }));
-      locks.schedule(name, when, ({ scheduledAt }) => run(scheduledAt));
-      return { triggerAndWait: () => locks.withLock(name, () => run(new Date())) };
-    },
-    async effect(id: string, call: EffectCallback, { store }: Effect) {
-      await using _ = await locks.acquire(id);
-      const response = await call({ idempotencyKey: randomUUID() });
-      await transact((tx) => store(tx, response));
-    },
-    console: (mount: ConsoleOptions) => consoleHandler(locks, mount),
-    close: locks.close.bind(locks),
-  };
-}
-
-type EffectCallback = (attempt: { idempotencyKey: string }) => Promise<unknown>;
-
-interface Effect {
-  store(tx: unknown, response: unknown): Promise<unknown>;
+  });
 }
 
 export function guardRedis(client: Redis, options: Options): object {
