@@ -34,7 +34,7 @@ const imports = holdfast.defineJob(
   async ({ file }: { file: string }, job) => {
     for (let page = job.checkpoint; page < PAGES; page++) {
       const name = await download(file, page, job.signal);
-      console.log(`stores page ${page}`);
+      console.log(`has downloaded page ${page}`);
       await job.saveCheckpoint(page + 1, (tx) => insert(tx, name));
     }
   },

@@ -33,13 +33,14 @@ export const story = defineStory({
         ['server.ts', "return 'booked';\n  })", "return 'booked';\n  }))"],
       ],
       harm: { 'guests on seat B4': 'Adelheid, Ben' },
-      damage: 'Seat B4 is double-booked. The bookings table has both Adelheid and Ben in it.',
+      damage:
+        'Seat B4 is double-booked, because replica-1 only noticed its expired lock after committing.',
     },
   ],
   async drive(app, { cleanup }) {
     const ports = [await freePort(), await freePort(), await freePort()];
     const [first = '', second = '', third = ''] = ports.map((port) => `http://127.0.0.1:${port}`);
-    const all = app.start('replicas', 'start.ts', {
+    const all = app.start('npm start', 'start.ts', {
       env: { PORTS: ports.join() },
       pauseAt: { bytes: 'Adelheid' },
     });
@@ -61,6 +62,10 @@ export const story = defineStory({
     const late = fetch(`${first}/seats/B4`, { method: 'POST', headers: { origin: first }, body });
     late.catch(() => {});
     await all.paused();
+    app.say(
+      "is the paused process. It has found the seat free, but hasn't booked it.",
+      'replica-1',
+    );
     app.say('asks replica-2 for seat B4', 'ben');
     await page.getByLabel('Your name').fill('Ben');
     await page.getByRole('button', { name: 'B4' }).click();

@@ -60,6 +60,7 @@ export const story = defineStory({
         "The florist connected to the bakery's database, and kept the bakery from getting one of its own locks.",
     },
     withoutGuard('ledger.ts', 'postgres', {
+      isLong: true,
       harm: {
         "bakery's grants accepted by florist": 2,
         'old grants accepted after a crash': 2,

@@ -32,7 +32,7 @@ export const story = defineStory({
   async drive(app, context) {
     const database = await startDatabase(app, context);
     app.env.HOLDFAST_DATABASE = database.url;
-    const pauseAt = { line: 'stores page', skip: 3 };
+    const pauseAt = { line: 'job.saveCheckpoint', skip: 3 };
     const listPages = async (): Promise<number[]> => {
       const { stdout } = await database.psql(
         "select split_part(name, ' ', 2)::int from products order by 1",

@@ -9,7 +9,7 @@ export const story = defineStory({
   needs: POSTGRES_NEEDS,
   expected: {
     'the provider accepts the saved token': true,
-    "the worker's refresh is in doubt": true,
+    'the worker gives up without a retry': true,
   },
   outcome: "The worker didn't reuse the old refresh token, so the login still works.",
   controls: [
@@ -27,7 +27,7 @@ export const story = defineStory({
     // Try a refresh before the provider is up. Its failure must not block later refreshes.
     app.say("isn't up yet", 'provider');
     await app.start('early', 'refresh.ts').ended();
-    await app.serve('provider', 'provider.ts', { highlight: /REVOKES/ });
+    const provider = await app.serve('provider', 'provider.ts', { highlight: /REVOKES/ });
     const web = app.start('web', 'refresh.ts', { pauseAt: { line: 'if (!answer.ok)' } });
     await web.paused();
     const meanwhile = await app.start('worker', 'refresh.ts').ended();
@@ -36,13 +36,16 @@ export const story = defineStory({
     await app.start('mailer', 'refresh.ts').ended();
     const { stdout: body } = await database.psql('select token from login');
     const { ok } = await fetch(app.env.PROVIDER_URL, { method: 'POST', body });
+    await provider.stop();
     app.highlight(
       `${ok ? 'accepts' : 'rejects'} the token that's saved in the database`,
       'provider',
     );
     return {
       'the provider accepts the saved token': ok,
-      "the worker's refresh is in doubt": /in doubt|nobody knows/.test(meanwhile),
+      'the worker gives up without a retry': /in doubt, because no response arrived/.test(
+        meanwhile,
+      ),
     };
   },
 });

@@ -22,11 +22,13 @@ export const story = defineStory({
     cleanup(() => store.close());
     app.env.BUCKET_URL = store.url;
     const outputs = await app.overtake(
-      { request: 'order-1' },
+      // Only an upload has this field. The guard's earlier requests just store the fencing token.
+      { request: 'content' },
       ['red', 'accept.ts order-1'],
       ['blue', 'accept.ts order-2'],
     );
-    const stored = await (await fetch(`${store.url}/accepted`)).text();
+    const { content } = JSON.parse(await (await fetch(`${store.url}/accepted`)).text());
+    const stored = Buffer.from(content.base64, 'base64').toString();
     app.highlight(`has the list [${stored.match(/order-\d/g)}]`, 'bucket');
     const confirmed = outputs.flatMap((output) => /confirms (\S+)/.exec(output)?.[1] ?? []);
     return {

@@ -28,11 +28,12 @@ export const story = defineStory({
     const clock = { ...systemClock, wall: () => Date.UTC(2020, 0, 1) };
     await using locks = await connect(app.path('locks'), { backend: { clock } });
     for (let last = 0; last < 32;) last = await locks.withLock('list', ({ token }) => token);
-    const outputs = await app.overtake(
-      { request: 'PUT /list' },
-      ['client-1', 'client.ts milk'],
-      ['client-2', 'client.ts bread'],
-    );
+    const first = app.start('client-1', 'client.ts milk', { pauseAt: { request: 'PUT /list' } });
+    await first.paused();
+    app.say("asks for the lock, and has to wait until client 1's lease expires", 'client-2');
+    const second = await app.run('client-2', 'client.ts bread');
+    await first.resume();
+    const outputs = [await first.ended(), second] as const;
     const added = outputs.flatMap((output) => /has added (\w+)/.exec(output)?.[1] ?? []);
     const list = app.read('list.txt').split('\n');
     app.highlight(`has the list [${list}]`, 'storage');

@@ -103,7 +103,7 @@ export function withoutGuard(
 ): Control {
   return {
     name: 'without the guard',
-    change: `${file} takes the same locks, but nothing checks its fencing tokens`,
+    change: `the locks are the same, but ${file} doesn't check their fencing tokens`,
     edits: [
       [file, `'holdfast/${guard === 'postgres' ? '' : 'guard/'}${guard}'`, "'./unguarded.ts'"],
     ],

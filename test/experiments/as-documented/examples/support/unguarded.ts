@@ -62,10 +62,17 @@ export function guardRedis(client: Redis, options: Options): object {
   return lockOnly(options, (callback) => callback({ run }));
 }
 
+/** Stores an object in the same JSON format as the guard, but with an unconditional `PUT`. */
 export function guardObjects({ url }: { url: string }, options: Options): object {
-  const read = (name: string) =>
-    fetch(`${url}/${name}`).then((reply) => (reply.ok ? reply.text() : undefined));
-  const write = (name: string, body: string) => fetch(`${url}/${name}`, { method: 'PUT', body });
+  async function read(name: string): Promise<Buffer | undefined> {
+    const response = await fetch(`${url}/${name}`);
+    if (!response.ok) return undefined;
+    return Buffer.from(JSON.parse(await response.text()).content.base64, 'base64');
+  }
+  function write(name: string, data: string): Promise<Response> {
+    const body = JSON.stringify({ content: { base64: Buffer.from(data).toString('base64') } });
+    return fetch(`${url}/${name}`, { method: 'PUT', body });
+  }
   return lockOnly(options, (callback) => callback({ read, write }));
 }
 
