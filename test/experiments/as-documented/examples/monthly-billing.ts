@@ -23,7 +23,7 @@ export const story = defineStory({
       change: "service.ts sends a new idempotency key with each call instead of the effect's key",
       edits: [['service.ts', "'idempotency-key': key", "'idempotency-key': crypto.randomUUID()"]],
       harm: { 'a customer paid twice': true },
-      damage: "The provider couldn't recognize the retry, so it charged a customer twice.",
+      damage: "The provider couldn't tell that blue was retrying a payment, so it charged again.",
     },
   ],
   async drive(app, context) {
@@ -64,10 +64,13 @@ export const story = defineStory({
     app.say('starts a second billing run for the same month', 'operator');
     await app.run('operator', 'holdfast cron run billing --extra', { isQuiet: true });
     await until(isDone);
+    const billed = await listBills();
+    app.highlight(`has bills for ${billed}`, 'database');
+    // The provider's output stands in for its list of charges.
     const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
     return {
       'billed before the repair': before,
-      billed: await listBills(),
+      billed,
       'a customer paid twice': new Set(charges).size < charges.length,
     };
   },

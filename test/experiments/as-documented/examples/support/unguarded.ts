@@ -115,6 +115,10 @@ function forward(to: string, incoming: IncomingMessage, response: ServerResponse
   incoming.pipe(outgoing);
 }
 
+/**
+ * Forwards every connection's commands. The real guard disconnects a holder when it sees a higher
+ * token, so without tokens, an earlier holder stays connected.
+ */
 export function guardStream(device: Duplex, { preamble }: { preamble?: Buffer }): object {
   const server = createSocketServer({ allowHalfOpen: true }, (socket) => {
     if (preamble) device.write(preamble);
