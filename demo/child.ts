@@ -1,8 +1,8 @@
 /** Starts one of the demo's child processes, and keeps track of whether it's alive. */
 import { type ChildProcess, fork } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
-import type { Booking, ProcessState, Report } from './protocol.ts';
-import type { Settings } from './settings.ts';
+import type { Command, ProcessState, Report } from './protocol.ts';
+import type { Addresses } from './settings.ts';
 
 /** Emits each `Report` under its type, and `dead` if the process exits without being told to. */
 export class Child extends EventEmitter {
@@ -11,10 +11,10 @@ export class Child extends EventEmitter {
   #process: ChildProcess | undefined;
   #status: ProcessState['status'] = 'starting';
 
-  constructor(name: string, options: { file: URL; settings: Settings; execArgv?: string[] }) {
+  constructor(name: string, options: { file: URL; addresses: Addresses; execArgv?: string[] }) {
     super();
-    const { file, settings, execArgv = [] } = options;
-    const env = { ...process.env, DEMO_SETTINGS: JSON.stringify(settings) };
+    const { file, addresses, execArgv = [] } = options;
+    const env = { ...process.env, DEMO_ADDRESSES: JSON.stringify(addresses) };
     this.name = name;
     this.#fork = () => fork(file, [name], { env, execArgv });
   }
@@ -46,8 +46,9 @@ export class Child extends EventEmitter {
     });
   }
 
-  send(booking: Booking): void {
-    this.#process!.send(booking);
+  send(command: Command): void {
+    // Sending only fails if the process has died, which is reported separately.
+    this.#process!.send(command, () => {});
   }
 
   async kill(): Promise<void> {

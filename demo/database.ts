@@ -1,19 +1,21 @@
-/**
- * The database process: PGlite, which is PostgreSQL compiled to WebAssembly, in memory and behind
- * its socket server.
- */
+/** The database process, which runs PGlite (PostgreSQL compiled to WebAssembly) in memory. */
 import { PGlite } from '@electric-sql/pglite';
-import { PGLiteSocketServer } from '@electric-sql/pglite-socket';
-import { report } from './parent.ts';
-import { readSettings } from './settings.ts';
+import { listen } from './listen.ts';
+import { onCommand, report } from './parent.ts';
+import { Pooler } from './pooler.ts';
+import { readAddresses } from './settings.ts';
 
 const db = await PGlite.create();
 await db.exec(`
-  create table tickets (seat int, order_id text);
-  create table imported_pages (job_id text, page int, worker text);
-  create table webhook_log (position serial, account text, event int);
-  create table receipts (order_id text, charge jsonb);
+  create table tickets (customer text, worker text, at timestamptz default now());
+  create table bills (customer text, worker text, at timestamptz default now());
+  create table orders (id text, charge text);
 `);
-const port = readSettings().databasePort;
-await new PGLiteSocketServer({ db, host: '127.0.0.1', port, maxConnections: 50 }).start();
+// Holdfast won't store locks in a server that calls itself PGlite, because PGlite's socket server
+// mixes up its clients. Our pooler doesn't, so we leave that name out. Don't copy this.
+await db.exec(`create or replace function pg_catalog.version() returns text
+  language sql return 'PostgreSQL ' || current_setting('server_version')`);
+const pooler = new Pooler(db);
+onCommand('cut-off', ({ worker }) => pooler.cutOff(worker));
+await listen(pooler.server, readAddresses().databasePort);
 await report({ type: 'running' });

@@ -1,13 +1,13 @@
 /**
- * The demo's main process. It starts a database and two workers, serves the console, and runs the
+ * The demo's main process. It starts a database and two workers, serves the pages, and runs the
  * stories.
  */
-import { fileURLToPath } from 'node:url';
 import { Child } from './child.ts';
 import { connect } from './connect.ts';
 import { findFreePort, listen } from './listen.ts';
-import { startProvider } from './provider.ts';
+import { listLocks } from './lock-list.ts';
 import { createDemoServer } from './server.ts';
+import { startServices } from './services.ts';
 import { Tour } from './tour.ts';
 
 const DEFAULT_PORT = 8420;
@@ -17,33 +17,32 @@ interface DemoOptions {
   readonly port: number | undefined;
   /** The demo runs until this resolves. */
   readonly stopped: Promise<unknown>;
-  /** Builds the console and the panel, which can happen while the database starts. */
+  /** Builds the demo's page, the console, and the simulator, which can happen while the database starts. */
   buildPages(): Promise<void>;
 }
 
 export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promise<void> {
-  const provider = await startProvider();
-  const locks = fileURLToPath(new URL('locks', import.meta.url));
-  const settings = { databasePort: await findFreePort(), locks, providerUrl: provider.url };
+  const services = await startServices();
+  const addresses = { databasePort: await findFreePort(), servicesUrl: services.url };
   const database = new Child('database', {
     file: new URL('database.mjs', import.meta.url),
-    settings,
+    addresses,
     // Optimizing all of PostgreSQL's WebAssembly would take longer than the demo's few queries ever
     // will.
     execArgv: ['--liftoff-only'],
   });
   const file = new URL('worker.mjs', import.meta.url);
   const workers = [
-    new Child('worker-1', { file, settings }),
-    new Child('worker-2', { file, settings }),
+    new Child('worker-1', { file, addresses }),
+    new Child('worker-2', { file, addresses }),
   ] as const;
   const children = [database, ...workers];
 
   async function start(): Promise<void> {
     console.error('Starting an in-memory PostgreSQL database (PGlite)…');
     await Promise.all([database.start(), buildPages()]);
-    const clients = await connect('console', settings);
-    const tour = new Tour({ ...clients, workers, provider });
+    const clients = await connect('console', addresses);
+    const tour = new Tour({ ...clients, database, workers, services });
     for (const child of children) {
       child.on('step', (report) => tour.addStep(report));
       child.on('dead', () => {
@@ -58,19 +57,20 @@ export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promi
     const server = createDemoServer({
       // The demo's server only accepts requests from this machine.
       console: clients.holdfast.console({
-        path: '/',
+        path: '/console/',
         authorize: () => true,
         allowActions: true,
         label: 'demo',
       }),
-      readState: () => ({
+      readState: async () => ({
+        locks: await listLocks(clients.holdfast.locks),
         stories: tour.stories,
         database: database.state,
         workers: workers.map(({ state }) => state),
       }),
       press: (button) => tour.press(button),
       restartDeadWorkers() {
-        // If a worker dies again while it's starting, the panel shows that too.
+        // If a worker dies again while it's starting, the page shows that too.
         for (const worker of workers)
           if (worker.state.status === 'dead') worker.start().catch(() => {});
       },

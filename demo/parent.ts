@@ -1,8 +1,8 @@
 /**
- * Lets a child process report to the demo's main process. Importing this file also makes the child
+ * Lets a child process talk to the demo's main process. Importing this file also makes the child
  * exit when the main process does.
  */
-import type { Report } from './protocol.ts';
+import type { Command, Report } from './protocol.ts';
 
 // The channel closes when the main process exits, even if it was killed.
 process.on('disconnect', () => process.exit());
@@ -15,4 +15,13 @@ process.on('SIGINT', () => {});
  */
 export function report(message: Report): Promise<void> {
   return new Promise((resolve) => process.send!(message, () => resolve()));
+}
+
+export function onCommand<Type extends Command['type']>(
+  type: Type,
+  handle: (command: Extract<Command, { type: Type }>) => unknown,
+): void {
+  process.on('message', (command: Extract<Command, { type: Type }>) => {
+    if (command.type === type) handle(command);
+  });
 }

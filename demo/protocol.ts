@@ -1,23 +1,66 @@
-/** The messages that the demo's processes send each other, and the state that its panel shows. */
+/** The messages that the demo's processes send each other, and the state that its page shows. */
 
-export type StoryId = 'stale-write' | 'crashed-worker' | 'ordering-key' | 'payment';
+export type StoryId = 'stale-write' | 'cut-off-leader' | 'billing' | 'checkout';
 
-/** One line of a story's log. */
-export interface Step {
-  readonly text: string;
-  readonly tone?: 'good' | 'bad';
-  /** A page of the console that shows this step. */
-  readonly link?: { readonly text: string; readonly href: string };
+/** What a worker is doing, until one of its later steps says otherwise. */
+export interface Activity {
+  /** A worker is `stale` if it acts like the holder of a lock that it has lost. */
+  readonly kind: 'holding' | 'waiting' | 'down' | 'stale' | 'idle';
+  readonly label?: string;
 }
 
-export interface StoryState {
+/** One line of a story's log. The timeline is drawn from the steps that name a worker. */
+export interface Step {
+  readonly atMs: number;
+  /** If the step has a `worker`, its name is the subject of this sentence. */
+  readonly text: string;
+  readonly worker?: string;
+  readonly activity?: Activity;
+  readonly isRejectedWrite?: boolean;
+}
+
+/** Something that a worker wrote, as read back from the database or the external service. */
+export interface Write {
+  /** What was written, such as a customer's bill. Writing one item twice is the damage. */
+  readonly item: string;
+  readonly worker: string;
+  readonly atMs: number;
+}
+
+export interface Verdict {
+  readonly isSafe: boolean;
+  readonly headline: string;
+  readonly explanation: string;
+}
+
+export interface RunState {
+  readonly status: 'running' | 'waiting-for-visitor' | 'finished';
+  readonly steps: readonly Step[];
+  readonly writes: readonly Write[];
+  /** The labels of the buttons that answer the question in the last step. */
+  readonly choices: readonly string[];
+  readonly verdict: Verdict | undefined;
+  readonly startedAtMs: number;
+  readonly updatedAtMs: number;
+}
+
+export interface StoryOutline {
   readonly id: StoryId;
   readonly title: string;
   readonly summary: string;
-  /** The labels of the buttons that start the story. */
-  readonly buttons: readonly string[];
-  readonly status: 'idle' | 'running' | 'waiting-for-visitor';
-  readonly steps: readonly Step[];
+  /** The label of the button that starts the story. */
+  readonly button: string;
+  /** The label of the button that starts the same story with its protection removed. */
+  readonly unprotectedButton?: string;
+  /** Where the story's writes are read from. */
+  readonly resource: string;
+  /** The console's page for this story, as a URL fragment. */
+  readonly consolePage: string;
+}
+
+export interface StoryState extends StoryOutline {
+  /** The story's latest run. */
+  readonly run: RunState | undefined;
 }
 
 export interface ProcessState {
@@ -32,22 +75,29 @@ export interface ProcessState {
   readonly exit: string | undefined;
 }
 
+export interface LockState {
+  readonly name: string;
+  readonly kind: 'Election' | 'Lock';
+  readonly holder: { readonly name: string; readonly token: number } | undefined;
+  readonly waiters: readonly string[];
+}
+
 export interface DemoState {
   readonly stories: readonly StoryState[];
+  readonly locks: readonly LockState[];
   readonly database: ProcessState;
   readonly workers: readonly ProcessState[];
 }
 
-/** Asks a worker to book a seat. */
-export interface Booking {
-  readonly seat: number;
-  readonly order: string;
-  /** Whether the worker freezes between checking the seat and selling it. */
-  readonly freezes: boolean;
-  readonly isFenced: boolean;
-}
+/** What the main process tells a child process. */
+export type Command =
+  | { readonly type: 'sell-seat'; readonly customer: string; readonly freezes: boolean }
+  /** Removes the protection that one story is about, or restores it if `story` is missing. */
+  | { readonly type: 'unprotect'; readonly story?: StoryId }
+  /** Cuts one worker off from the database, or reconnects it if `worker` is missing. */
+  | { readonly type: 'cut-off'; readonly worker?: string };
 
 /** What a child process tells the main process. */
 export type Report =
-  | { readonly type: 'running' | 'frozen' | 'booking-finished' }
+  | { readonly type: 'running' | 'frozen' | 'sale-finished' }
   | { readonly type: 'step'; readonly story: StoryId; readonly step: Step };

@@ -1,4 +1,4 @@
-/** Serves the ordinary console with the demo's panel added to it, and the simulator. */
+/** Serves the demo's page, the ordinary console, and the simulator, with tabs to switch between them. */
 import { readFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import { type Handler, toNodeHandler } from 'holdfast/http';
@@ -6,22 +6,22 @@ import type { DemoState } from './protocol.ts';
 
 export interface Controls {
   readonly console: Handler;
-  readState(): DemoState;
+  readState(): Promise<DemoState>;
   press(button: string): void;
   restartDeadWorkers(): void;
 }
 
 /** Any other host name could belong to a website that resolves to this machine (DNS rebinding). */
 const LOOPBACK_HOST = /^(localhost|127\.0\.0\.1)(:\d+)?$/;
-const STATIC_FILE = /^\/(panel\.|simulator\/\w+\.)(html|js|css|svg)$/;
+const STATIC_FILE = /^\/(main|page|tabs|simulator\/\w+)\.(js|css|svg)$/;
 const TYPES: Record<string, string> = {
   html: 'text/html',
   js: 'text/javascript',
   css: 'text/css',
   svg: 'image/svg+xml',
 };
-const PANEL =
-  '<link rel="stylesheet" href="panel.css"><script type="module" src="panel.js"></script>';
+const TABS =
+  '<link rel="stylesheet" href="/tabs.css"><script type="module" src="/tabs.js"></script>';
 
 export function createDemoServer(controls: Controls): Server {
   const respond = toNodeHandler((request) => route(request, controls));
@@ -37,23 +37,24 @@ async function route(request: Request, controls: Controls): Promise<Response> {
   switch (`${request.method} ${pathname}`) {
     case 'POST /demo/press':
       controls.press(searchParams.get('button') ?? '');
-      return Response.json(controls.readState());
+      return Response.json(await controls.readState());
     case 'POST /demo/restart':
       controls.restartDeadWorkers();
-      return Response.json(controls.readState());
+      return Response.json(await controls.readState());
     case 'GET /demo/state':
-      return Response.json(controls.readState());
+      return Response.json(await controls.readState());
+    case 'GET /':
     case 'GET /simulator/':
-      return await serveFile('/simulator/index.html');
+      return await addTabs(await serveFile(`${pathname}index.html`));
     default:
       if (STATIC_FILE.test(pathname)) return await serveFile(pathname);
-      return await addPanel(await controls.console(request));
+      return await addTabs(await controls.console(request));
   }
 }
 
-async function addPanel(response: Response): Promise<Response> {
+async function addTabs(response: Response): Promise<Response> {
   if (!response.headers.get('content-type')?.startsWith('text/html')) return response;
-  return new Response((await response.text()).replace('</head>', `${PANEL}</head>`), response);
+  return new Response((await response.text()).replace('</head>', `${TABS}</head>`), response);
 }
 
 async function serveFile(path: string): Promise<Response> {

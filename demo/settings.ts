@@ -1,15 +1,17 @@
-/**
- * The settings that tell the demo's processes how to find each other. The main process passes them
- * to its children.
- */
+/** The settings that the demo's processes share. */
 
-export interface Settings {
+/** Shorter than the default of 10 seconds, so that you don't have to wait long for a takeover. */
+export const TTL_SECONDS = 3;
+export const ELECTION = 'notifier';
+export const SEAT_LOCK = 'seats/7';
+export const CUSTOMERS = 'Ada Ben Cleo Dev Eva Finn Gia Hal Ivy Joe Kim Leo'.split(' ');
+
+/** How the processes find each other. The main process passes these to its children. */
+export interface Addresses {
   readonly databasePort: number;
-  /** The directory that stores the locks. */
-  readonly locks: string;
-  readonly providerUrl: string;
+  readonly servicesUrl: string;
 }
 
-export function readSettings(): Settings {
-  return JSON.parse(process.env.DEMO_SETTINGS!);
+export function readAddresses(): Addresses {
+  return JSON.parse(process.env.DEMO_ADDRESSES!);
 }

@@ -41,7 +41,11 @@ async function bundleDemo(outdir) {
   // This file is loaded before esbuild has been installed.
   const { build } = await import('esbuild');
   await build({
-    entryPoints: ['demo/main.ts', 'demo/worker.ts', 'demo/database.ts'],
+    entryPoints: {
+      main: 'demo/main.ts',
+      worker: 'demo/worker/main.ts',
+      database: 'demo/database.ts',
+    },
     outdir,
     outExtension: { '.js': '.mjs' },
     bundle: true,
@@ -60,14 +64,14 @@ async function bundleDemo(outdir) {
 async function bundlePages(folder) {
   const { build } = await import('esbuild');
   await build({
-    entryPoints: { panel: 'demo/panel/main.tsx' },
+    entryPoints: ['main.tsx', 'page.css', 'tabs.ts', 'tabs.css'].map((name) => `demo/page/${name}`),
     outdir: folder,
     bundle: true,
     format: 'esm',
     jsx: 'automatic',
     jsxImportSource: 'preact',
   });
-  cpSync('demo/panel/panel.css', join(folder, 'panel.css'));
+  cpSync('demo/page/index.html', join(folder, 'index.html'));
   // When the library runs from its sources, it looks for the console's files in this package.
   const built = join(folder, 'node_modules/@holdfast/console/dist');
   const error = await buildConsole(built);

@@ -30,7 +30,6 @@ const FOR_RUNNING = [
   'pg',
   'ioredis',
   '@electric-sql/pglite',
-  '@electric-sql/pglite-socket',
 ];
 
 const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));

@@ -1,36 +1,45 @@
-/**
- * A worker freezes while it holds the lock on a seat, and writes after another worker has sold that
- * seat.
- */
+/** A worker freezes while it holds the lock on a seat, and writes after that seat has been sold. */
 import { once } from 'node:events';
-import type { Story, StoryRun } from './story.ts';
+import type { Verdict } from '../protocol.ts';
+import { SEAT_LOCK } from '../settings.ts';
+import { queryWrites, type Story, type StoryRun } from './story.ts';
 
 export const staleWrite: Story = {
   id: 'stale-write',
-  title: 'A stale write is rejected',
+  title: 'A lock holder freezes',
   summary:
-    'A worker freezes while it holds the lock on a seat. Another worker sells the seat, and then the first one wakes up and tries to sell it too.',
-  buttons: {
-    'Freeze a lock holder': (run) => sellSeat(run, true),
-    'Without fencing': (run) => sellSeat(run, false),
-  },
+    'A worker freezes while it holds the lock on a seat. The lock expires, and another worker sells the seat. Then the first worker wakes up and tries to sell it too.',
+  button: 'Freeze a lock holder',
+  unprotectedButton: 'Try it without fencing',
+  resource: 'Tickets in the database',
+  consolePage: `#/queue/${encodeURIComponent(SEAT_LOCK)}`,
+  play,
 };
 
-async function sellSeat(run: StoryRun, isFenced: boolean): Promise<void> {
-  const { number: seat, workers, pool, signal, say } = run;
+async function play({ workers, pool, signal, showWrites }: StoryRun): Promise<Verdict> {
   const [first, second] = workers;
-  say({
-    text: `Two orders come in for seat ${seat}.`,
-    link: { text: 'Watch the lock', href: `#/queue/seats%2F${seat}` },
-  });
+  await pool.query('delete from tickets');
+  showWrites(() => queryWrites(pool, "select 'Seat 7' as item, worker, at from tickets"));
 
-  first.send({ seat, order: 'order A', freezes: true, isFenced });
+  first.send({ type: 'sell-seat', customer: 'Ada', freezes: true });
   await once(first, 'frozen', { signal });
-  second.send({ seat, order: 'order B', freezes: false, isFenced });
-  await Promise.all(workers.map((worker) => once(worker, 'booking-finished', { signal })));
+  second.send({ type: 'sell-seat', customer: 'Ben', freezes: false });
+  await Promise.all(workers.map((worker) => once(worker, 'sale-finished', { signal })));
 
-  const { rows } = await pool.query(`select order_id from tickets where seat = ${seat} order by 1`);
-  const orders = rows.map((row) => row.order_id).join(' and ');
-  if (rows.length === 1) say({ text: `Seat ${seat} was sold once, to ${orders}.`, tone: 'good' });
-  else say({ text: `Seat ${seat} was sold ${rows.length} times.`, tone: 'bad' });
+  const { rows } = await pool.query('select customer from tickets order by at');
+  const owners = rows.map(({ customer }) => customer).join(' and ');
+  if (rows.length === 0) throw new Error('Nobody managed to sell the seat.');
+  if (rows.length > 1)
+    return {
+      isSafe: false,
+      headline: `Seat 7 was sold twice, to ${owners}.`,
+      explanation:
+        'Both workers took the lock, but nothing stopped the first one from writing after its lock had expired.',
+    };
+  return {
+    isSafe: true,
+    headline: `Seat 7 was sold once, to ${owners}.`,
+    explanation:
+      'Each holder of a lock gets a higher fencing token. Once the database has seen a token, it rejects every write with a lower one.',
+  };
 }

@@ -1,4 +1,4 @@
-/** Makes fencing tokens easy to compare, in the console and in the demo's panel. */
+/** Makes fencing tokens easy to compare, in the console and in the demo. */
 import type { JSX } from 'preact';
 import { TOKEN_PATTERN } from './token-digits.ts';
 

@@ -4,21 +4,22 @@
  * Chromium. Then it kills the demo's processes, and the page must say so.
  *
  * Before the stories, it deletes everything in the clone, which is worse than what `npm test` or
- * `npm run site` does to it. The control is the first story without fencing, which must sell the
- * seat twice. `--screenshots FOLDER` saves what the visitor sees.
+ * `npm run site` does to it. The controls are the first three stories without their protection,
+ * which must show the damage. `--screenshots FOLDER` saves what the visitor sees.
  */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import axe from 'axe-core';
-import type { Locator, Page } from 'playwright-core';
+import type { Page } from 'playwright-core';
 import { type Demo, startDemo } from '#support/demo.ts';
 import type { Context, Experiment } from '../../../scripts/experiment.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { inspectView } from './console/accessibility.ts';
+import { inspectView, PHONE } from './console/accessibility.ts';
 import { openBrowser } from './console/browser.ts';
 
 const START_MS_MAX = 10_000;
+const STORY_MS_MAX = 60_000;
 const NOBODY = 65_534;
 
 interface Visit extends Context {
@@ -45,27 +46,39 @@ export const experiment: Experiment = {
     const faults: string[] = [];
     page.on('pageerror', ({ message }) => faults.push(message));
     await page.goto(demo.url);
-    await page.evaluate(axe.source);
-    const inspect = async (view: string) =>
-      void faults.push(...(await inspectView({ ...context, page }, `demo-${view}`)));
+    const inspect = async (view: string) => {
+      await page.evaluate(axe.source);
+      faults.push(...(await inspectView({ ...context, page }, `demo-${view}`)));
+    };
     const visit = { ...context, page, demo, inspect };
-    await page.getByText('allowUnsafe: true').waitFor();
+    await page.getByText(/^worker-\d leads$/).waitFor();
     await inspect('start');
 
     const checks = {
       'the first start shows the install': /^Installing .*pglite/m.test(first.output()),
       'Ctrl-C removes the temporary files': leftovers.length === 0,
       'a stale write is rejected': await freezeHolder(visit),
-      'a job survives its worker': await killWorker(visit),
-      'jobs wait on an ordering key': await sendWebhooks(visit),
+      'a leader that is cut off stops first': await cutOffLeader(visit),
+      'every customer is billed once': await killBillingLeader(visit),
       'the visitor resolves a payment': await resolvePayment(visit),
     };
-    const unfenced = await conclusion(await press(page, 'Without fencing'));
-    await openSimulator(visit);
+    const control = {
+      'without fencing': await runUnprotected(visit, 'A lock holder freezes', 'stale-write'),
+      'without stepping down': await runUnprotected(
+        visit,
+        'The leader is cut off',
+        'cut-off-leader',
+      ),
+      'without checkpoints': await runUnprotected(visit, 'The leader dies', 'billing'),
+    };
+    await visitOtherTabs(visit);
     await killProcesses(visit);
 
     for (const fault of faults) context.log(fault);
-    const broke = unfenced.includes('was sold 2 times');
+    const broke =
+      /^Seat 7 was sold twice/.test(control['without fencing']) &&
+      /^Two leaders ran at once, and [1-9]/.test(control['without stepping down']) &&
+      /^\d+ customers were billed twice/.test(control['without checkpoints']);
     return {
       ok: Object.values(checks).every(Boolean) && faults.length === 0 && broke,
       meetsTargets: demo.startMs <= START_MS_MAX,
@@ -75,7 +88,7 @@ export const experiment: Experiment = {
         ...checks,
         'page errors, serious findings of axe-core, and overflows': faults.length,
       },
-      control: { broke, 'without fencing': unfenced },
+      control: { broke, ...control },
     };
   },
 };
@@ -109,76 +122,101 @@ function prepareVisitor({ scratch, cleanup }: Context) {
   return { clone, temp, npmStart };
 }
 
-/** Clicks a story's button, waits for the story to start, and returns its section of the panel. */
-async function press(page: Page, name: string): Promise<Locator> {
-  const button = page.getByRole('button', { name });
-  const story = page.locator('.demo-story', { has: button });
-  await button.click();
-  await story.and(page.locator(':not([data-status="idle"])')).waitFor();
-  return story;
+/** Selects a story, clicks one of its buttons, and waits for the new run to start. */
+async function press(page: Page, title: string, button: string): Promise<void> {
+  await page.getByRole('link', { name: title }).click();
+  await page.getByRole('button', { name: button }).click({ timeout: STORY_MS_MAX });
+  await page.locator('.story[data-status="running"]').waitFor();
 }
 
-async function conclusion(story: Locator): Promise<string> {
-  return (await story.locator('li[data-tone]').textContent({ timeout: 60_000 }))!.trim();
+async function readVerdict({ page, inspect, log }: Visit, view: string): Promise<string> {
+  const headline = (await page.locator('.banner strong').textContent({ timeout: STORY_MS_MAX }))!;
+  log(`${view}: ${headline}`);
+  await inspect(view);
+  return headline;
 }
 
-async function freezeHolder({ page, inspect }: Visit): Promise<boolean> {
-  const story = await press(page, 'Freeze a lock holder');
+/** Checks that the log has a step that matches each pattern, in this order. */
+async function hasSteps(page: Page, ...patterns: RegExp[]): Promise<boolean> {
+  const steps = await page.locator('.log li').allTextContents();
+  let index = -1;
+  return patterns.every((pattern) => {
+    index = steps.findIndex((step, at) => at > index && pattern.test(step));
+    return index >= 0;
+  });
+}
+
+async function freezeHolder(visit: Visit): Promise<boolean> {
+  const { page } = visit;
+  await press(page, 'A lock holder freezes', 'Freeze a lock holder');
   await page
     .getByRole('listitem')
     .filter({ hasText: /^worker-1 frozen/ })
     .waitFor();
-  const text = await conclusion(story);
-  await inspect('lock');
-  await story.getByRole('link', { name: 'See the rejected write' }).click();
-  await page.locator('main .row', { hasText: 'seats/1' }).waitFor();
-  await inspect('stale-write');
-  return text === 'Seat 1 was sold once, to order B.';
+  const verdict = await readVerdict(visit, 'stale-write');
+  return (
+    verdict === 'Seat 7 was sold once, to Ben.' &&
+    (await hasSteps(page, /worker-2 sells the seat/, /the database rejects the write/))
+  );
 }
 
-async function killWorker({ page, demo, inspect }: Visit): Promise<boolean> {
-  const readPids = async () => (await demo.readState()).workers.map(({ pid }) => pid);
+async function cutOffLeader(visit: Visit): Promise<boolean> {
+  await press(visit.page, 'The leader is cut off', 'Cut off the leader');
+  return (
+    (await readVerdict(visit, 'cut-off-leader')) === 'There was never more than one leader.' &&
+    (await hasSteps(visit.page, /is cut off/, /so it stops/, /becomes the leader/, /rejoins/))
+  );
+}
+
+async function killBillingLeader(visit: Visit): Promise<boolean> {
+  const readPids = async () => (await visit.demo.readState()).workers.map(({ pid }) => pid);
   const before = await readPids();
-  const story = await press(page, 'Kill a worker mid-job');
-  const text = await conclusion(story);
-  await story.getByText(/resumes the import at page ([5-9]|1\d)/).waitFor();
-  await page
-    .locator('main')
-    .getByText(/^completed$/i)
-    .first()
-    .waitFor();
-  await inspect('crashed-worker');
+  await press(visit.page, 'The leader dies during billing', 'Kill the leader mid-run');
+  const verdict = await readVerdict(visit, 'billing');
   const replaced = (await readPids()).filter((pid) => !before.includes(pid));
-  return replaced.length === 1 && text === 'All 12 pages were imported exactly once.';
+  return (
+    verdict === 'All 12 customers were billed exactly once.' &&
+    replaced.length === 1 &&
+    (await hasSteps(visit.page, /is killed/, /takes over the run, starting with (?!Ada)/))
+  );
 }
 
-async function sendWebhooks({ page, inspect }: Visit): Promise<boolean> {
-  const story = await press(page, 'Send a burst of webhooks');
-  await page
-    .locator('main .row', { hasText: 'account-1/event-5' })
-    .getByText(/waiting/i)
-    .first()
-    .waitFor();
-  await inspect('ordering-key');
-  return /order 1, 2, 3, 4, 5, and account-2 didn't have to wait/.test(await conclusion(story));
+async function resolvePayment(visit: Visit): Promise<boolean> {
+  const { page, inspect } = visit;
+  await press(page, 'A payment is in doubt', 'Kill a worker mid-payment');
+  const yes = page.getByRole('button', { name: 'Yes, it went through' });
+  await yes.waitFor({ timeout: STORY_MS_MAX });
+  await inspect('in-doubt');
+  await yes.click();
+  return (
+    (await readVerdict(visit, 'checkout')) === 'The job finished, and the card was charged once.' &&
+    (await hasSteps(page, /is killed/, /resumes the job from its checkpoint/, /is in doubt/))
+  );
 }
 
-async function resolvePayment({ page, inspect }: Visit): Promise<boolean> {
-  const story = await press(page, "Lose a payment's response");
-  const [response] = /"ch_\d+"/.exec((await story.getByText('Your turn').textContent())!)!;
-  await story.getByRole('link', { name: 'Resolve the payment' }).click();
-  await page.getByLabel('It went through').check();
-  await page.getByLabel('as JSON').fill(response);
-  await inspect('payment');
-  await page.getByRole('button', { name: 'Resolve', exact: true }).click();
-  return (await conclusion(story)).endsWith(`receipt ${response}. The card was charged once.`);
+/** Runs a story without its protection. The verdict has to be in view, even on a phone. */
+async function runUnprotected(visit: Visit, title: string, view: string): Promise<string> {
+  const { page } = visit;
+  await page.setViewportSize(PHONE);
+  await press(page, title, 'Try it without');
+  const banner = page.locator('.banner[data-safe="false"]');
+  await page.locator('.banner strong').waitFor({ timeout: STORY_MS_MAX });
+  const box = await banner.boundingBox();
+  const isInView = box !== null && box.y >= 0 && box.y + box.height <= PHONE.height;
+  const verdict = await readVerdict(visit, `${view}-unprotected`);
+  return isInView ? verdict : `out of view: ${verdict}`;
 }
 
-async function openSimulator({ page, demo }: Visit): Promise<void> {
-  await page.getByRole('link', { name: 'simulator' }).click();
+async function visitOtherTabs({ page, inspect }: Visit): Promise<void> {
+  const openTab = (name: string) => page.locator('.demo-tabs').getByRole('link', { name }).click();
+  await openTab('Console');
+  await page.locator('main .row', { hasText: 'notifier' }).waitFor();
+  await page.getByRole('link', { name: 'Rejected writes' }).click();
+  await page.locator('main .row', { hasText: 'seats/7' }).waitFor();
+  await inspect('console');
+  await openTab('Simulator');
   await page.locator('canvas').first().waitFor();
-  await page.goto(demo.url);
-  await page.evaluate(axe.source);
+  await openTab('Demo');
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Page } from 'playwright-core';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { DESKTOP } from './browser.ts';
 
-const PHONE = { width: 390, height: 800 };
+export const PHONE = { width: 390, height: 800 };
 const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue, .wraps .row > span')].some((part) => part.scrollWidth > part.clientWidth)`;
 
 /**

@@ -94,10 +94,18 @@ function listEvents(job: JobHistory): TimedStep[] {
       detail: 'By an operator, or because its effect was resolved.',
     }),
     ...timed(findDelayEnd(job), { title: 'Ready to run' }),
-    ...recentAttempts.flatMap((one) => timed(one.startedAtMs, describeAttempt(one, job))),
+    ...recentAttempts.flatMap((one) => timed(findAttemptTime(one), describeAttempt(one, job))),
     ...describeCommits(job).map((step) => ({ ...step, sortMs: lastStartMs })),
     ...job.effects.flatMap((one) => timed(one.firstCalledAtMs, describeEffect(one))),
   ];
+}
+
+/**
+ * Returns the time of the event that an attempt's label names. A failed attempt is listed at its
+ * end, so that it comes after the external call that may have caused it.
+ */
+function findAttemptTime({ outcome, startedAtMs, endedAtMs = startedAtMs }: Attempt): number {
+  return outcome === 'completed' ? startedAtMs : endedAtMs;
 }
 
 /**

@@ -1,0 +1,94 @@
+/** Draws what each worker was doing over time, with a mark for each of its writes. */
+import type { JSX } from 'preact';
+import type { RunState } from '../protocol.ts';
+
+const WORKERS = ['worker-1', 'worker-2'];
+/** Most stories take about this long, so the timeline rarely has to shrink while one runs. */
+const SPAN_MS_MIN = 9_000;
+/** The most time that the timeline spends on one wait, such as the wait for a visitor's answer. */
+const GAP_MS_MAX = 6_000;
+
+export function Timeline({ run }: { run: RunState }): JSX.Element {
+  const toPercent = createScale(run);
+  return (
+    // The log below the timeline has the same information.
+    <div class="timeline" aria-hidden="true">
+      {WORKERS.map((worker) => [
+        <b key={worker}>{worker}</b>,
+        <Lane key={`${worker} lane`} worker={worker} run={run} toPercent={toPercent} />,
+      ])}
+      <p class="legend faint">
+        <span>
+          <i class="mark write" /> write
+        </span>
+        {run.steps.some(({ isRejectedWrite }) => isRejectedWrite) && (
+          <span>
+            <i class="mark rejected" /> stale write, rejected
+          </span>
+        )}
+        {run.writes.some((_, index) => isDuplicate(run, index)) && (
+          <span>
+            <i class="mark duplicate" /> duplicate write
+          </span>
+        )}
+      </p>
+    </div>
+  );
+}
+
+function Lane(props: {
+  worker: string;
+  run: RunState;
+  toPercent: (ms: number) => number;
+}): JSX.Element {
+  const { worker, run, toPercent } = props;
+  const steps = run.steps.filter((step) => step.worker === worker);
+  const changes = steps.filter(({ activity }) => activity);
+  const at = (ms: number) => ({ left: `${toPercent(ms)}%` });
+  return (
+    <div class="lane">
+      {changes.map(({ atMs, activity }, index) => {
+        const width = toPercent(changes[index + 1]?.atMs ?? run.updatedAtMs) - toPercent(atMs);
+        return (
+          <span key={index} class={activity!.kind} style={{ ...at(atMs), width: `${width}%` }}>
+            {activity!.label}
+          </span>
+        );
+      })}
+      {steps.map(
+        ({ atMs, isRejectedWrite }, index) =>
+          isRejectedWrite && <i key={`step ${index}`} class="mark rejected" style={at(atMs)} />,
+      )}
+      {run.writes.map(
+        (write, index) =>
+          write.worker === worker && (
+            <i
+              key={`write ${index}`}
+              class={`mark ${isDuplicate(run, index) ? 'duplicate' : 'write'}`}
+              style={at(write.atMs)}
+            />
+          ),
+      )}
+    </div>
+  );
+}
+
+function isDuplicate({ writes }: RunState, index: number): boolean {
+  return writes.findIndex(({ item }) => item === writes[index]!.item) < index;
+}
+
+/** Returns a function that converts a time to a percentage of the timeline's width. */
+function createScale({
+  startedAtMs,
+  updatedAtMs,
+  steps,
+  writes,
+}: RunState): (ms: number) => number {
+  const times = [...steps, ...writes].map(({ atMs }) => atMs).sort((a, b) => a - b);
+  const measure = (ms: number): number => {
+    const stops = [startedAtMs, ...times.filter((time) => time < ms), ms];
+    return stops.slice(1).reduce((sum, stop, i) => sum + Math.min(stop - stops[i]!, GAP_MS_MAX), 0);
+  };
+  const spanMs = Math.max(SPAN_MS_MIN, measure(Math.max(updatedAtMs, ...times)));
+  return (ms) => (100 * measure(ms)) / spanMs;
+}
