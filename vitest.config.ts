@@ -73,6 +73,7 @@ const REAL_TIME = [
   'packages/holdfast/src/integrations/redlock/redlock.slow.test.ts',
   'packages/holdfast/test/{schedules.slow,slow-and-nested-callbacks,watchdog.slow}.test.ts',
   'test/integration/cli/etcd.slow.test.ts',
+  'test/integration/demo.slow.test.ts',
   'test/integration/http-locks/handler.slow.test.ts',
   'test/integration/one-database.slow.test.ts',
   'test/integration/ordinary-code/bursts.slow.test.ts',

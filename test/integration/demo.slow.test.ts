@@ -4,7 +4,7 @@ import { get } from 'node:http';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { type Demo, startDemo } from '#support/demo.ts';
-import type { StoryId } from '../../demo/protocol.ts';
+import type { RunState, StoryId } from '../../demo/protocol.ts';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/operator/console/protocol.ts';
 
 vi.setConfig({ testTimeout: 180_000, hookTimeout: 300_000 });
@@ -18,19 +18,26 @@ afterAll(() => demo?.signalAll('SIGTERM'));
 
 const post = (path: string, headers = {}) => fetch(demo.url + path, { method: 'POST', headers });
 const press = (button: string) => post(`demo/press?${new URLSearchParams({ button })}`);
-const readStory = async (id: StoryId) =>
-  (await demo.readState()).stories.find((story) => story.id === id)!;
+const readRun = async (id: StoryId) =>
+  (await demo.readState()).stories.find((story) => story.id === id)!.run;
 const readStatuses = async () => (await demo.readState()).workers.map(({ status }) => status);
+const useConsole = (query: Record<string, string>) =>
+  post(`console/?${new URLSearchParams(query)}`, { [CONSOLE_HEADER]: '1' });
 
-async function waitForConclusion(id: StoryId): Promise<string> {
-  await expect.poll(async () => (await readStory(id)).status, PATIENTLY).toBe('idle');
-  return (await readStory(id)).steps.find(({ tone }) => tone)!.text;
+async function waitForStatus(id: StoryId, status: RunState['status']): Promise<RunState> {
+  await expect.poll(async () => (await readRun(id))?.status, PATIENTLY).toBe(status);
+  return (await readRun(id))!;
+}
+
+async function waitForVerdict(id: StoryId): Promise<string> {
+  const { headline, explanation } = (await waitForStatus(id, 'finished')).verdict!;
+  return `${headline} ${explanation}`;
 }
 
 test("other websites can't start a story or read the console", async () => {
   const foreign = await post('demo/press?button=Freeze a lock holder', { origin: 'http://a.test' });
   expect(foreign.status).toBe(403);
-  expect((await readStory('stale-write')).steps).toEqual([]);
+  expect(await readRun('stale-write')).toBeUndefined();
   const status = await new Promise((resolve) =>
     get(demo.url, { headers: { host: 'a.test' } }, (response) =>
       resolve(response.resume().statusCode),
@@ -40,76 +47,41 @@ test("other websites can't start a story or read the console", async () => {
 });
 
 test("a second click doesn't start anything while a story is running", async () => {
-  await Promise.all([press('Send a burst of webhooks'), press('Send a burst of webhooks')]);
-  await press('Kill a worker mid-job');
-  expect(await waitForConclusion('ordering-key')).toMatch(
-    /account-1 committed in the order 1, 2, 3, 4, 5,/,
-  );
-  expect((await readStory('crashed-worker')).steps).toEqual([]);
+  await Promise.all([press('Cut off the leader'), press('Cut off the leader')]);
+  await press('Kill the leader mid-run');
+  const { steps } = await waitForStatus('cut-off-leader', 'finished');
+  expect(steps.filter(({ text }) => /is cut off|rejoins/.test(text))).toHaveLength(2);
+  expect(await readRun('billing')).toBeUndefined();
 });
 
-test('a story stops when its worker dies, and works again after a restart', async () => {
+test('a story stops when its worker dies, and the next one works after a restart', async () => {
   await press('Freeze a lock holder');
   await expect.poll(readStatuses, PATIENTLY).toEqual(['frozen', 'running']);
   process.kill((await demo.readState()).workers[0]!.pid!, 'SIGKILL');
-  expect(await waitForConclusion('stale-write')).toContain('worker-1 process died (SIGKILL)');
+  expect(await waitForVerdict('stale-write')).toContain('worker-1 process died (SIGKILL)');
   await post('demo/restart');
   await expect.poll(readStatuses, PATIENTLY).toEqual(['running', 'running']);
-  await press('Kill a worker mid-job');
-  expect(await waitForConclusion('crashed-worker')).toContain('exactly once');
+  await press('Kill the leader mid-run');
+  expect(await waitForVerdict('billing')).toContain('exactly once');
 });
 
-test.each([
-  ['order-1', 'call-again', /charged 2 times/],
-  ['order-2', 'abandon', /without a receipt/],
-])(
-  'the payment story for %s reports the damage that %s causes',
-  async (order, decision, conclusion) => {
-    await press("Lose a payment's response");
-    await expect
-      .poll(async () => (await readStory('payment')).status, PATIENTLY)
-      .toBe('waiting-for-visitor');
-    const headers = { [CONSOLE_HEADER]: '1' };
-    const id = `charge/${order}`;
-    const effect = await fetch(`${demo.url}?api=effect&id=${id}`, { headers });
-    const { version } = (await effect.json()) as { version: string };
-    await post(
-      `?${new URLSearchParams({ api: 'resolve-effect', id, decision, version })}`,
-      headers,
-    );
-    expect(await waitForConclusion('payment')).toMatch(conclusion);
-  },
-);
+test('the payment story reports the damage if the visitor charges the card again', async () => {
+  await press('Kill a worker mid-payment');
+  await waitForStatus('checkout', 'waiting-for-visitor');
+  await press('No, charge the card again');
+  expect(await waitForVerdict('checkout')).toContain('charged twice');
+});
 
-test.each([
-  [
-    'Send a burst of webhooks',
-    'ordering-key',
-    'webhook',
-    'account-3/event-4',
-    /order 1, 2, 3, 5.*cancelled/,
-  ],
-  [
-    'Kill a worker mid-job',
-    'crashed-worker',
-    'import',
-    'catalog-2',
-    /was cancelled after \d+ pages/,
-  ],
-] as const)(
-  '"%s" finishes when the visitor cancels its job',
-  async (button, story, name, id, conclusion) => {
-    await press(button);
-    await expect
-      .poll(async () => (await readStory(story)).steps.length, PATIENTLY)
-      .toBeGreaterThan(1);
-    await post(`?${new URLSearchParams({ api: 'cancel-job', name, id })}`, {
-      [CONSOLE_HEADER]: '1',
-    });
-    expect(await waitForConclusion(story)).toMatch(conclusion);
-    expect(await readStatuses()).toEqual(['running', 'running']);
-  },
-);
+test('the payment story finishes if the visitor abandons the payment in the console', async () => {
+  await press('Kill a worker mid-payment');
+  await waitForStatus('checkout', 'waiting-for-visitor');
+  const id = 'charge/order-2';
+  const headers = { [CONSOLE_HEADER]: '1' };
+  const effect = await fetch(`${demo.url}console/?api=effect&id=${id}`, { headers });
+  const { version } = (await effect.json()) as { version: string };
+  await useConsole({ api: 'resolve-effect', id, decision: 'abandon', version });
+  expect(await waitForVerdict('checkout')).toContain("doesn't have a receipt");
+});
 
 test('a bad port gets an error that says what to do', async () => {
   const run = promisify(execFile)(process.execPath, ['scripts/start.mjs', '--port', 'eighty']);

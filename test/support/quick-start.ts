@@ -1,8 +1,10 @@
-/** The README's lock, job, schedule, and leader, with only their queries changed for MySQL or MongoDB. */
-import { readFileSync } from 'node:fs';
+/**
+ * The README's lock and schedule on PostgreSQL, with a job and a leader added. On MySQL and MongoDB,
+ * only the queries change.
+ */
 import { MongoClient } from 'mongodb';
 import { createConnection } from 'mysql2/promise';
-import { findBlocks } from '../../scripts/markdown.ts';
+import { findRecipe } from './recipes.ts';
 import type { LockDatabase } from './servers/lock-databases.ts';
 
 type Store = LockDatabase['store'];
@@ -11,6 +13,25 @@ export interface Activity {
   readonly kind: string;
   readonly value: string;
 }
+
+const JOB_AND_LEADER = `
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const welcomes = holdfast.defineJob('welcome', (name, job) =>
+  job.complete(async (tx) => {
+    await tx.query("insert into activity (kind, value) values ('welcome', $1)", [name]);
+  }));
+await welcomes.enqueue('Ada', { id: 'user-1' });
+
+await holdfast.election('poller').lead(async (leadership) => {
+  const { token, signal } = leadership;
+  while (!signal.aborted) {
+    await holdfast.withFence(leadership, (tx) => tx.query("insert into activity (kind, value) values ('poll', $1)", [token]));
+    console.log('Leading with fencing token', token);
+    await sleep(1000);
+  }
+});
+`;
 
 const FIRST_LOCK = 'await holdfast.withLock(';
 const CREATE = /tx\.query\('create table[^']*'\)/;
@@ -41,11 +62,12 @@ const record = (session, kind, value) => activity.insertOne({ kind, value: Strin
 
 export const QUICK_START_PACKAGES = ['mysql2', 'mongodb'];
 
+export function readQuickStart(): string {
+  return findRecipe('README.md', '// app.mjs') + JOB_AND_LEADER;
+}
+
 export function portQuickStart(store: Store): string {
-  const samples = findBlocks(readFileSync('README.md', 'utf8')).filter(
-    ({ language }) => language === 'js',
-  );
-  const program = samples.map(({ code }) => code).join('');
+  const program = readQuickStart();
   const ported = program
     .slice(program.indexOf(FIRST_LOCK))
     .replace(CREATE, "record(tx, 'setup', process.pid)")

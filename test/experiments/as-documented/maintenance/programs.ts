@@ -3,7 +3,12 @@ import { existsSync, readFileSync, statSync, symlinkSync } from 'node:fs';
 import { get } from 'node:http';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { portQuickStart, QUICK_START_PACKAGES, readActivity } from '#support/quick-start.ts';
+import {
+  portQuickStart,
+  QUICK_START_PACKAGES,
+  readActivity,
+  readQuickStart,
+} from '#support/quick-start.ts';
 import { replaceOnce } from '#support/replace-once.ts';
 import { listProducts, type Product } from '#support/servers/lock-databases.ts';
 import { findBlocks } from '../../../../scripts/markdown.ts';
@@ -63,13 +68,11 @@ export function readPrograms(): Program[] {
 }
 
 function readReadme(): Program {
-  const blocks = findBlocks(readFileSync('README.md', 'utf8'));
-  const samples = blocks.filter(({ language }) => language === 'js');
   return {
     name: 'README',
-    note: "adds the setup guide's SIGTERM handler",
+    note: "adds a job, a leader, and the setup guide's SIGTERM handler",
     faulted: 'postgres',
-    files: { 'app.mjs': readShutdownHandler() + samples.map(({ code }) => code).join('') },
+    files: { 'app.mjs': readShutdownHandler() + readQuickStart() },
     args: ['app.mjs'],
     ordinaryOutput: /^(Only one process|Leading with|Report for) /,
     counters: {
@@ -88,7 +91,7 @@ function portReadme(product: Product): Program {
   return {
     ...readReadme(),
     name: `README on ${product}`,
-    note: "uses this database's driver, and adds the setup guide's SIGTERM handler",
+    note: "uses this database's driver, and adds a job, a leader, and the setup guide's SIGTERM handler",
     faulted: product,
     files: { 'app.mjs': readShutdownHandler() + code },
     counters: { polls: count('poll'), reports: count('report') },
