@@ -18,7 +18,7 @@ export function Story({ story, isReady }: { story: StoryState; isReady: boolean 
         <Button label={button} isEnabled={isEnabled} />
         {unprotectedButton && <Button label={unprotectedButton} isEnabled={isEnabled} />}
       </div>
-      {run && <Run key={run.startedAtMs} story={story} run={run} />}
+      {run ? <Run key={run.startedAtMs} story={story} run={run} /> : <Preview />}
     </section>
   );
 }
@@ -32,6 +32,17 @@ function Button({ label, isEnabled }: { label: string; isEnabled: boolean }): JS
   );
 }
 
+/** Shows where the story will play out, before it has ever run. */
+function Preview(): JSX.Element {
+  const run = { steps: [], writes: [], startedAtMs: 0, updatedAtMs: 0 };
+  return (
+    <>
+      <p class="banner faint">Click a button to start. The story takes about ten seconds.</p>
+      <Timeline run={run} shared={undefined} />
+    </>
+  );
+}
+
 function Run({ story, run }: { story: StoryState; run: RunState }): JSX.Element {
   const tokens = run.steps.flatMap(({ text }) => text.match(TOKEN_PATTERN) ?? []).map(Number);
   const shared = countSharedDigits(tokens);
@@ -42,7 +53,7 @@ function Run({ story, run }: { story: StoryState; run: RunState }): JSX.Element 
     <>
       <div class="picture" ref={top}>
         <Banner run={run} shared={shared} />
-        <Timeline run={run} />
+        <Timeline run={run} shared={shared} />
         <h3>{story.resource}</h3>
         <Writes writes={run.writes} />
       </div>

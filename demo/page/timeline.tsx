@@ -1,5 +1,6 @@
 /** Draws what each worker was doing over time, with a mark for each of its writes. */
 import type { JSX } from 'preact';
+import { TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
 import type { RunState } from '../protocol.ts';
 
 const WORKERS = ['worker-1', 'worker-2'];
@@ -8,14 +9,30 @@ const SPAN_MS_MIN = 9_000;
 /** The most time that the timeline spends on one wait, such as the wait for a visitor's answer. */
 const GAP_MS_MAX = 6_000;
 
-export function Timeline({ run }: { run: RunState }): JSX.Element {
+type Events = Pick<RunState, 'steps' | 'writes' | 'startedAtMs' | 'updatedAtMs'>;
+
+/** `shared` is the number of leading digits that the run's fencing tokens have in common. */
+export function Timeline({
+  run,
+  shared,
+}: {
+  run: Events;
+  shared: number | undefined;
+}): JSX.Element {
+  const shorten = (token: string) => `…${token.slice(shared ?? -6)}`;
   const toPercent = createScale(run);
   return (
     // The log below the timeline has the same information.
     <div class="timeline" aria-hidden="true">
       {WORKERS.map((worker) => [
         <b key={worker}>{worker}</b>,
-        <Lane key={`${worker} lane`} worker={worker} run={run} toPercent={toPercent} />,
+        <Lane
+          key={`${worker} lane`}
+          worker={worker}
+          run={run}
+          toPercent={toPercent}
+          shorten={shorten}
+        />,
       ])}
       <p class="legend faint">
         <span>
@@ -38,10 +55,11 @@ export function Timeline({ run }: { run: RunState }): JSX.Element {
 
 function Lane(props: {
   worker: string;
-  run: RunState;
+  run: Events;
   toPercent: (ms: number) => number;
+  shorten: (token: string) => string;
 }): JSX.Element {
-  const { worker, run, toPercent } = props;
+  const { worker, run, toPercent, shorten } = props;
   const steps = run.steps.filter((step) => step.worker === worker);
   const changes = steps.filter(({ activity }) => activity);
   const at = (ms: number) => ({ left: `${toPercent(ms)}%` });
@@ -51,7 +69,7 @@ function Lane(props: {
         const width = toPercent(changes[index + 1]?.atMs ?? run.updatedAtMs) - toPercent(atMs);
         return (
           <span key={index} class={activity!.kind} style={{ ...at(atMs), width: `${width}%` }}>
-            {activity!.label}
+            <span class="label">{activity!.label?.replace(TOKEN_PATTERN, shorten)}</span>
           </span>
         );
       })}
@@ -73,17 +91,12 @@ function Lane(props: {
   );
 }
 
-function isDuplicate({ writes }: RunState, index: number): boolean {
+function isDuplicate({ writes }: Events, index: number): boolean {
   return writes.findIndex(({ item }) => item === writes[index]!.item) < index;
 }
 
 /** Returns a function that converts a time to a percentage of the timeline's width. */
-function createScale({
-  startedAtMs,
-  updatedAtMs,
-  steps,
-  writes,
-}: RunState): (ms: number) => number {
+function createScale({ startedAtMs, updatedAtMs, steps, writes }: Events): (ms: number) => number {
   const times = [...steps, ...writes].map(({ atMs }) => atMs).sort((a, b) => a - b);
   const measure = (ms: number): number => {
     const stops = [startedAtMs, ...times.filter((time) => time < ms), ms];

@@ -30,13 +30,13 @@ async function sellSeat(grant: Grant, customer: string, freezes: boolean): Promi
   const { rowCount } = await holdfast.withFence(grant, (tx) => tx.query('select from tickets'));
   if (rowCount !== 0) return await say('sees that the seat is already sold.');
   await say(`gets the lock with fencing token ${grant.token}, and sees that the seat is free.`, {
-    activity: { kind: 'holding', label: 'has the lock' },
+    activity: { kind: 'holding', label: `token ${grant.token}` },
   });
   // If we passed the grant itself, Holdfast would notice the expired lease without asking the
   // database. We pass a plain copy, like the one you'd send to another service, to show that the
   // database rejects the token on its own.
   const token = grant.toJSON();
-  await sleep(700); // Take the payment.
+  await sleep(1_800); // Take the payment.
   if (freezes) await freeze();
 
   const sell = (tx: pg.PoolClient) =>
@@ -50,7 +50,7 @@ async function sellSeat(grant: Grant, customer: string, freezes: boolean): Promi
     const text = `tries to sell the seat, but its token ${grant.token} is older than token ${error.details.mark}, so the database rejects the write.`;
     await say(text, { isRejectedWrite: true });
   }
-  await sleep(700); // Tell the customer.
+  await sleep(1_000); // Tell the customer.
 }
 
 /**
@@ -69,6 +69,6 @@ async function freeze(): Promise<void> {
   connection.release();
   await report({ type: 'running' });
   await say('wakes up and carries on as if it still held the lock.', {
-    activity: { kind: 'stale' },
+    activity: { kind: 'stale', label: 'awake' },
   });
 }
