@@ -14,7 +14,7 @@ interface Account {
   balance: number;
   /** The opening balance plus all confirmed deposits. */
   owed: number;
-  /** Only the guarded account has one. */
+  /** The newest token that the guard has seen. Only the guarded account has one. */
   mark?: number;
   readonly reads: Record<Name, number>;
   readonly log: { text: string; kind: 'fine' | 'lost' | 'refused' }[];
@@ -65,7 +65,7 @@ function acquire(bank: Bank, name: Name): string {
     reads[name] = balance;
     log.push({ text: `${name} reads ${balance}`, kind: 'fine' });
   }
-  return `${name} gets the lock with token ${token}. The guard records ${token} as its high-water mark, and then ${name} reads the balance.`;
+  return `${name} gets the lock with token ${token}. The guard remembers ${token} as the newest token it has seen, and then ${name} reads the balance.`;
 }
 
 function freeze(bank: Bank, name: Name): string {

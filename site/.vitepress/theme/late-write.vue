@@ -81,7 +81,7 @@ function describe(name, { token, isFrozen }) {
       >
         <header>
           <h4>{{ TITLES[kind] }}</h4>
-          <span v-if="account.mark" :key="account.mark" class="token">mark {{ account.mark }}</span>
+          <span v-if="account.mark" :key="account.mark" class="token">newest token {{ account.mark }}</span>
         </header>
         <p>
           <strong :key="account.balance" class="balance">{{ account.balance }}</strong>

@@ -113,7 +113,7 @@ async function beginVisit(context: Context): Promise<Visit> {
 async function playLateWrite(visit: Visit): Promise<boolean> {
   const { page, origin } = visit;
   const readAccounts = async (): Promise<string> =>
-    String(await page.locator('.balance, .verdict, li.refused').allInnerTexts());
+    String(await page.locator('.balance, .verdict, .guarded .token, li.refused').allInnerTexts());
   await page.goto(origin, { waitUntil: 'networkidle' });
   for (let step = 0; step < 5; step++) await page.locator('button.suggested').click();
   const guided = await readAccounts();
@@ -124,7 +124,7 @@ async function playLateWrite(visit: Visit): Promise<boolean> {
     await page.getByRole('button', { name }).click();
   }
   const guarded =
-    '150,nothing lost,Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.';
+    'newest token 34,150,nothing lost,Stale fencing token 33: this resource has already seen token 34 from a newer lock holder. Acquire the lock again before retrying.';
   return guided === `110,50 lost,${guarded}` && (await readAccounts()) === `150,10 lost,${guarded}`;
 }
 
