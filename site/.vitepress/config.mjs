@@ -13,6 +13,16 @@ const PROPERTY_ROW = /^\| <a id="([\w-]+)"><\/a> (.+?) \|/gm;
  */
 const propertiesToHeadings = (text) => text.replace(PROPERTY_ROW, '\n###### $2 {:#$1:}\n\n');
 
+/** Skips syntax highlighting, which takes most of the rendering time and which the index discards. */
+function renderForSearch(text, env, markdown) {
+  if (NOT_SEARCHED.test(env.relativePath)) return '';
+  // The pages themselves use this renderer too.
+  const { highlight } = markdown.options;
+  const html = markdown.set({ highlight: null }).render(propertiesToHeadings(text), env);
+  markdown.set({ highlight });
+  return html;
+}
+
 /**
  * The default theme nests the caret's button inside each sidebar heading's button, which screen
  * readers can't present. The heading already toggles its section, so the caret is just decoration.
@@ -87,10 +97,7 @@ export default defineConfig({
     search: {
       provider: 'local',
       options: {
-        _render: (text, env, markdown) =>
-          NOT_SEARCHED.test(env.relativePath)
-            ? ''
-            : markdown.render(propertiesToHeadings(text), env),
+        _render: renderForSearch,
         miniSearch: {
           searchOptions: {
             // Rank guides above API pages, because they're more likely to answer a question.
