@@ -20,7 +20,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   'Jobs and schedules': inFolder('guides', 'schedules jobs delays-and-ordering effects queues'),
   'Tools and integrations': inFolder(
     'guides',
-    'frameworks testing testing-faults console command-line',
+    'frameworks ai-agents testing testing-faults console command-line',
   ),
   Production: [
     ...inFolder('production', 'service backends platforms permissions poolers shutdown'),

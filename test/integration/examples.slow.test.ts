@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { runExperiment } from '#support/run-experiment.ts';
 import { readTree } from '#support/source-tree.ts';
 import { load, names } from '../../scripts/catalog.ts';
+import { findBlocks } from '../../scripts/markdown.ts';
 import {
   applyEdit,
   EXAMPLES,
@@ -35,6 +36,12 @@ test.each(EXAMPLES)(
     }
   },
 );
+
+test('the guide to AI agents shows the code that agent-conversation runs', () => {
+  const blocks = findBlocks(read('docs/guides/ai-agents.md')).map(({ code }) => code);
+  const normalize = (code: string): string => code.replace(/^(\/\/.*|.* from '\.\/.*|)\n/gm, '');
+  expect(normalize(blocks.join(''))).toBe(normalize(read('examples/agent-conversation/turns.ts')));
+});
 
 test('applyEdit throws unless the text to replace occurs exactly once', () => {
   expect(() => applyEdit('a a', ['file', 'a', 'b'])).toThrow('2 times');

@@ -1,10 +1,11 @@
 /**
- * Runs Vendure and Medusa from npm, with the plugins in `examples/` and the default TTL. Frozen
- * processes must be harmless with `follow`, and must corrupt data without it. Everyday operations
- * must also succeed under `follow`. Select an application with `--only NAME`.
+ * Runs Vendure, Medusa, and LangGraph from npm, with the code in `examples/` and the default TTL.
+ * Frozen processes must be harmless with `follow`, and must corrupt data without it. Everyday
+ * operations must also succeed under `follow`. Select an application with `--only NAME`.
  */
 import { cpSync } from 'node:fs';
 import type { Context, Experiment, Report, Results } from '../../../scripts/experiment.ts';
+import { story as langgraph } from '../as-documented/examples/agent-conversation.ts';
 import { story as medusa } from '../as-documented/examples/medusa-locking.ts';
 import { checkTypes } from '../as-documented/examples/support/folders.ts';
 import { POSTGRES_NEEDS, startDatabase } from '../as-documented/examples/support/services.ts';
@@ -12,15 +13,15 @@ import { defineStory, type ExampleStory } from '../as-documented/examples/suppor
 import { story as vendure } from '../as-documented/examples/vendure-scheduler.ts';
 import { isolated } from '../support/hosts.ts';
 
-const APPLICATIONS = { vendure, medusa };
+const APPLICATIONS = { vendure, medusa, langgraph };
 
 export const experiment: Experiment = {
-  about: 'frozen Vendure and Medusa workers are fenced off without any changes to service code',
+  about: 'frozen Vendure, Medusa, and LangGraph workers are fenced off without changing their code',
   needs: POSTGRES_NEEDS,
   async run(context) {
     const { only } = context.options;
     const chosen = Object.entries(APPLICATIONS).filter(([name]) => !only || name === only);
-    if (chosen.length === 0) throw new Error('--only takes vendure or medusa');
+    if (chosen.length === 0) throw new Error('--only takes vendure, medusa, or langgraph');
     const total = { ok: true, results: {}, control: {} };
     for (const [name, story] of chosen) {
       const { ok, results, control } = await isolated(context, (own) => prove(own, name, story));
@@ -51,6 +52,7 @@ function withoutFaults(name: string, story: ExampleStory): ExampleStory {
   return defineStory({
     ...story,
     expected: { 'healthy cases failed': 0 },
+    outcome: 'Everyday operations work as they should.',
     controls: [],
     async drive(app, context) {
       await startDatabase(app, context);

@@ -9,8 +9,10 @@ import { Socket } from 'node:net';
 import { pathToFileURL } from 'node:url';
 
 export interface PausePoint {
-  /** Pause before the line in the main file that contains this string, like a breakpoint. */
+  /** Pause before the line that contains this string, like a breakpoint. */
   readonly line?: string;
+  /** The file that has that line. Defaults to the main file. */
+  readonly file?: string;
   /** Pause before a `fetch` whose `METHOD /path body` contains this string. */
   readonly request?: string;
   /** Pause before writing data that contains this string to a socket. */
@@ -19,7 +21,8 @@ export interface PausePoint {
   readonly skip?: number;
 }
 
-const { line, request, bytes, skip = 0 }: PausePoint = JSON.parse(process.env.PAUSE_AT!);
+const point: PausePoint = JSON.parse(process.env.PAUSE_AT!);
+const { line, file = process.argv[1]!, request, bytes, skip = 0 } = point;
 let matches = 0;
 
 function pause(): void {
@@ -33,7 +36,6 @@ function pause(): void {
 }
 
 if (line) {
-  const file = process.argv[1]!;
   const [before = '', ...rest] = readFileSync(file, 'utf8').split(line);
   if (rest.length !== 1) throw new Error(`${file} must have ${line} once`);
   const session = new Session();
