@@ -12,7 +12,7 @@ await holdfast.election('poller').lead(async (leadership) => {
   const { token } = leadership;
   try {
     while (true) {
-      // This transaction only commits if no newer leader has written.
+      // This runs a transaction that checks the leader's fencing token.
       await holdfast.withFence(leadership, (tx) => tx.exec(`insert into polls values (${token})`));
       console.log(`Wrote with fencing token ${token}`);
       await sleep(1000);

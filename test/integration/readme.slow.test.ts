@@ -9,7 +9,7 @@ import { temporaryDirectory } from '#support/directory.ts';
 import { readQuickStart } from '#support/quick-start.ts';
 import { findRecipe } from '#support/recipes.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { etcdUrl, startEtcdCluster } from '#support/servers/etcd.ts';
+import { etcdctl, etcdUrl, startEtcdCluster } from '#support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '#support/servers/postgres.ts';
 import { startRedis } from '#support/servers/redis.ts';
 import { findBlocks } from '../../scripts/markdown.ts';
@@ -108,8 +108,8 @@ test('the first sample says that a frozen leader was replaced, and keeps it from
 });
 
 describe.skipIf(!installed(...postgresCommands, 'redis-server'))('on PostgreSQL', () => {
-  test.skipIf(!installed('etcd'))(
-    'one option keeps the locks in etcd, even if a member dies',
+  test.skipIf(!installed('etcd', 'etcdctl'))(
+    'one option keeps the locks in etcd, even with one member down',
     async () => {
       await using cluster = await startEtcdCluster();
       const option = ON_ETCD.replace(/etcd:[^']+/, etcdUrl(...cluster.members));
@@ -121,7 +121,9 @@ describe.skipIf(!installed(...postgresCommands, 'redis-server'))('on PostgreSQL'
       await program.printed('Only one process');
       await program.printed('Report');
       expect(await query("select to_regnamespace('holdfast') is null")).toBe('t');
-      expect(await query('select count(*) from holdfast_guard.backend')).toBe('1');
+      expect(etcdctl(cluster.members[1]!, 'get', '', '--prefix', '--keys-only')).toContain(
+        'holdfast',
+      );
     },
   );
 
