@@ -1,6 +1,8 @@
-// Writes a configuration for Varnish, with the agent as its backend.
+// Writes a Varnish configuration for each region, with the region's leader as its backend.
 import { writeFile } from 'node:fs/promises';
 import { varnishVcl } from 'holdfast/guard/cache';
+import { regions } from './regions.ts';
 
-const port = Number(process.env.BACKEND_PORT ?? 6080);
-await writeFile('default.vcl', varnishVcl({ host: '127.0.0.1', port }));
+for (const { name, backendPort } of regions) {
+  await writeFile(`${name}.vcl`, varnishVcl({ host: '127.0.0.1', port: backendPort }));
+}

@@ -1,12 +1,12 @@
-// Changes the page, and purges it in all regions.
+// Changes the page, and sends a purge to every region's leader.
 import { connect } from 'holdfast';
 import { openPurgeOutbox } from 'holdfast/guard/cache';
 import { guardFiles } from 'holdfast/guard/file';
+import { regions } from './regions.ts';
 
-const { PURGE_PORT = 6090, CACHE_URL = 'http://127.0.0.1:6081' } = process.env;
-const regions = [{ name: 'east', url: `http://127.0.0.1:${PURGE_PORT}`, caches: [CACHE_URL] }];
 const text = process.argv[2] ?? 'first edition';
 
+// Editors in all regions share this backend, so its fencing tokens put their purges in one order.
 await using locks = await connect(process.env.HOLDFAST_URL ?? './locks');
 await using pages = await guardFiles('./pages', { locks, lock: 'pages/{name}' });
 await using outbox = await openPurgeOutbox('./outbox', regions);
@@ -20,5 +20,5 @@ const change = await pages.withLock('pages/news', async (files, grant) => {
 });
 
 const unconfirmed = await outbox.purge(change, '/news');
-for (const { region, error } of unconfirmed) console.log(`${region}: ${error.message}`);
+for (const { region, error } of unconfirmed) console.log(`${region} says: ${error.message}`);
 if (unconfirmed.length === 0) console.log('has purged all caches');

@@ -155,6 +155,7 @@ export function guardCache(origin: string, { caches }: CacheGuardOptions): objec
       for (const cache of caches) await cache.purge(url!);
       response.writeHead(204, { 'holdfast-purged': '1' }).end();
     },
+    async [Symbol.asyncDispose]() {},
   };
 }
 
