@@ -76,6 +76,7 @@ async function exists(command: string): Promise<boolean> {
     if (!names('example').includes(rest)) return false;
     return !((await load('example', rest)) as ExampleStory).isStandalone;
   }
+  if (script === 'run prove') return names('prove').includes(rest);
   // The simulator's own tests run the scenarios, which takes too long to repeat here.
   return script === 'start' && SCENARIOS.some(({ name }) => rest === `simulator run ${name}`);
 }
@@ -92,6 +93,7 @@ test.each([
   'npm run example -- gone',
   'npm run example -- fedify-queue',
   'npm run gone -- seats',
+  'npm run prove -- gone',
   'npm start -- simulator run gone',
 ])('control: `%s` is reported', async (command) => {
   expect(await exists(command)).toBe(false);
