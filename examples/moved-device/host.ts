@@ -7,7 +7,7 @@ import { connect } from 'holdfast';
 
 const { HOLDFAST_URL = './locks', PORT = 10810 } = process.env;
 
-await using locks = await connect(HOLDFAST_URL, { ttl: '3s' });
+await using locks = await connect(HOLDFAST_URL, { ttl: '5s' });
 await using grant = await locks.acquire('disk');
 const disk = await attach();
 console.log(`has the disk with token ${grant.token}`);

@@ -1,7 +1,7 @@
 /**
  * Two departments share a printer, and keep its lock on three etcd members. In the middle of a job
  * from Physics, the network cuts that department and one member off from everything else. The next
- * page is held up on its way to the printer, and arrives in the middle of a job from Biology.
+ * page is already in flight, and only arrives in the middle of a job from Biology.
  */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';

@@ -1,6 +1,6 @@
 /**
  * An attacker who controls the network in front of four witnesses, and has stolen some of their keys.
- * It answers in place of those witnesses, and signs every request, even for a lock that's taken.
+ * It impersonates those witnesses, and signs every request, even for a lock that's taken.
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
