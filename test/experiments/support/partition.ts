@@ -9,11 +9,6 @@ import type { Context } from '../../../scripts/experiment.ts';
 export interface CuttableProxy {
   readonly port: number;
   cut(): void;
-  /** Keeps delivering requests, but holds back their responses. */
-  cutResponses(): void;
-  /** Starts holding back responses as soon as a client sends this text. */
-  cutResponsesAfter(text: string): void;
-  readonly areResponsesCut: boolean;
   heal(): void;
   /** Closes all connections, and discards the data that was held back. */
   reset(): void;
@@ -24,12 +19,7 @@ export async function startCuttableProxy(
   targetPort: number,
 ): Promise<CuttableProxy> {
   const sockets = new Set<Socket>();
-  const upstreams = new Set<Socket>();
   let connected = true;
-  let trigger: string | undefined;
-  const cutResponses = (): void => {
-    for (const socket of upstreams) socket.pause();
-  };
   const forward = (socket: Socket, other: Socket): void => {
     sockets.add(socket);
     socket.on('error', () => {});
@@ -42,13 +32,8 @@ export async function startCuttableProxy(
   };
   const server = createServer((near) => {
     const far = createConnection(targetPort, '127.0.0.1');
-    near.on('data', (chunk) => {
-      if (trigger && chunk.includes(trigger)) cutResponses();
-    });
     forward(near, far);
     forward(far, near);
-    upstreams.add(far);
-    far.once('close', () => upstreams.delete(far));
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -61,13 +46,6 @@ export async function startCuttableProxy(
     cut: () => {
       connected = false;
       for (const socket of sockets) socket.pause();
-    },
-    cutResponses,
-    cutResponsesAfter: (text) => {
-      trigger = text;
-    },
-    get areResponsesCut() {
-      return [...upstreams].some((socket) => socket.isPaused());
     },
     heal: () => {
       connected = true;
