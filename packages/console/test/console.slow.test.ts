@@ -473,22 +473,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('button', { name: 'Stop' }).waitFor();
     });
 
-    test('recommends an algorithm for the system that a reader describes', async () => {
-      const page = await open('simulator/#/advise');
-      await page.getByText('1. Primary-backup coordinator').waitFor();
-      await page.getByText('Lamport: members were still stuck').waitFor();
-      await page.locator('pre', { hasText: 'etcd://' }).waitFor();
-      for (const fault of ['crash', 'pause', 'partition']) await page.getByLabel(fault).uncheck();
-      await page.getByLabel('Medium').selectOption('radio');
-      const members = page.getByLabel('Members (2 to 10000)');
-      await members.fill('1');
-      await members.press('Enter');
-      await page.waitForFunction((input) => input.value === '2', await members.elementHandle());
-      await members.fill('9');
-      await members.press('Enter');
-      await page.getByText('Build "Central coordinator"').waitFor();
-      const other = await open(`simulator/${new URL(page.url()).hash}`);
-      await other.getByText('Build "Central coordinator"').waitFor();
+    test('links back to the page that hosts it', async () => {
+      const page = await open('simulator/#/story');
+      await page.getByRole('link', { name: 'Back to Holdfast' }).click();
+      await page.locator('a[href="simulator/"]').waitFor();
     });
 
     test('compares algorithms, and fits on a phone in dark mode', async () => {
@@ -502,7 +490,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         .first()
         .getByText('stuck in 3')
         .waitFor();
-      for (const title of ['Advice', 'Compare', 'Step by step', 'Simulator']) {
+      for (const title of ['Compare', 'Step by step', 'Simulator']) {
         await page.getByRole('link', { name: title }).first().click();
         await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
         expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);

@@ -8,7 +8,7 @@ import type { Cost, Group, Load } from './theory/costs.ts';
 import type { GroupEvent } from './world/events.ts';
 import { constant, exponential } from './world/laws.ts';
 import { links } from './world/network.ts';
-import type { Setup, Workload } from './world/setup.ts';
+import type { Workload } from './world/setup.ts';
 import { World } from './world/world.ts';
 
 export interface MeasuredCost extends Cost {
@@ -59,13 +59,8 @@ function periodOf(load: Load, members: number): readonly [number, number] {
   return load === 'two' ? [4, 8] : [4 * members, 4 * members];
 }
 
-export interface MeasuredGroup extends Group {
-  /** Overrides for the run's setup, such as a different medium. */
-  readonly changes?: Partial<Setup>;
-}
-
-export function measureCost(entry: KnownAlgorithm, load: Load, group: MeasuredGroup): MeasuredCost {
-  const { members, delayMs, writeMs, isRandom, changes } = group;
+export function measureCost(entry: KnownAlgorithm, load: Load, group: Group): MeasuredCost {
+  const { members, delayMs, writeMs, isRandom } = group;
   const [skipped, count] = periodOf(load, members);
   const waitsMs: number[] = [];
   let sinceMs = 0;
@@ -87,7 +82,6 @@ export function measureCost(entry: KnownAlgorithm, load: Load, group: MeasuredGr
       workload: workloadOf(load, group),
       writeMs,
       seed: 1,
-      ...changes,
     },
     { group: observe },
   );

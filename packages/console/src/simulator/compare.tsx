@@ -2,8 +2,8 @@
 import { signal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { RUNS, TROUBLES, type Trouble } from '../../../simulator/src/advisor/index.ts';
 import { CATALOG, type KnownAlgorithm } from '../../../simulator/src/catalog.ts';
+import { RUNS, TROUBLES, type Trouble } from '../../../simulator/src/fault-table.ts';
 import { loadOf, SIZES } from './costs.ts';
 import { Select } from './fields.tsx';
 import { startTask } from './start-task.ts';

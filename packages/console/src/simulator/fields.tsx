@@ -68,20 +68,3 @@ export function Select({ label, value, options, onChoose }: SelectProps): JSX.El
     </label>
   );
 }
-
-export function Check(props: {
-  readonly label: string;
-  readonly isChecked: boolean;
-  readonly onChange: (isChecked: boolean) => void;
-}): JSX.Element {
-  return (
-    <label>
-      <input
-        type="checkbox"
-        checked={props.isChecked}
-        onChange={({ currentTarget }) => props.onChange(currentTarget.checked)}
-      />{' '}
-      {props.label}
-    </label>
-  );
-}

@@ -1,7 +1,6 @@
 /** The entry point of the simulator's page. Any static file server can host it. */
 import { signal } from '@preact/signals';
 import { type JSX, render } from 'preact';
-import { Advise } from './advise.tsx';
 import { Compare } from './compare.tsx';
 import { Run } from './run.tsx';
 import { Story } from './story.tsx';
@@ -10,7 +9,6 @@ const PAGES = [
   ['#/run', 'Simulator', Run],
   ['#/story', 'Step by step', Story],
   ['#/compare', 'Compare', Compare],
-  ['#/advise', 'Advice', Advise],
 ] as const;
 
 const address = signal(location.hash);
@@ -34,6 +32,10 @@ function Frame(): JSX.Element {
             </a>
           ))}
         </nav>
+        {/* The docs site, the console, and the demo all serve this page one folder below their own. */}
+        <a class="back" href="../">
+          ← Back to Holdfast
+        </a>
       </header>
       <main key={current}>
         <View query={new URLSearchParams(query)} />

@@ -2,17 +2,14 @@
  * Simulations that are too slow for the page's main thread. Each task gets its own worker, and may
  * send several results.
  */
+
+import { CATALOG, canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
 import {
-  type Advice,
-  advise,
   type Damage,
   runWithFaults,
-  type Situation,
   TROUBLES,
   type Trouble,
-  USUAL,
-} from '../../../simulator/src/advisor/index.ts';
-import { CATALOG, canRunWith, findAlgorithm } from '../../../simulator/src/catalog.ts';
+} from '../../../simulator/src/fault-table.ts';
 import { measureCost } from '../../../simulator/src/measure.ts';
 import {
   reportVariant,
@@ -33,7 +30,6 @@ export interface Tasks {
    * fault.
    */
   readonly safety: readonly [undefined, SafetyResult];
-  readonly advice: readonly [Situation, Advice];
 }
 
 export interface SafetyResult extends Damage {
@@ -60,15 +56,10 @@ const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
   },
   *safety() {
     for (const entry of CATALOG.filter(({ purpose }) => purpose === 'lock')) {
-      const members = entry.sizes?.find((size) => size >= USUAL.members) ?? USUAL.members;
       for (const trouble of TROUBLES) {
-        const damage = runWithFaults(entry, { ...USUAL, members, troubles: [trouble] });
-        yield { algorithm: entry.name, trouble, ...damage };
+        yield { algorithm: entry.name, trouble, ...runWithFaults(entry, trouble) };
       }
     }
-  },
-  *advice(situation) {
-    yield advise(situation);
   },
 };
 

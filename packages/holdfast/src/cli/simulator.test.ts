@@ -30,27 +30,9 @@ test('the cdn scenario is reported as broken because it leaves caches stale', as
   );
 });
 
-test('advice can also be printed as JSON', async () => {
-  const { options } = JSON.parse(
-    await print('advise', '--members', '3', '--faults', 'none', '--json'),
-  );
-  expect(options[0]).toMatchObject({ name: 'Central coordinator', unsafe: 0, stuck: 0 });
-});
-
-test('advice ends with a concrete recommendation and a code sample', async () => {
-  expect(await print('advise', '--faults', 'none', '--resource', 'redis')).toMatch(
-    /Use Redis, with a guard.*TTL: 10 s.*withLock.*;$/s,
-  );
-});
-
 test.each([
   [['run', 'printr'], 'Unknown scenario "printr". Choose one of: headsets'],
   [['run'], "Missing required argument 'scenario'"],
-  [['advise', '--members', '10001'], 'Expected a whole number from 2 to 10000'],
-  [['advise', '--faults', 'crash,fire'], 'one of: crash, pause'],
-  [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
-  [['advise', '--delay', '0s'], '--delay must be greater than 0'],
-  [['advise', '--medium', 'smoke'], 'one of: links, radio, antenna'],
 ])('holdfast simulator %j is rejected', async (args, message) => {
   await expect(async () => command.run(args)).rejects.toThrow(message);
 });
