@@ -54,6 +54,10 @@ export type Output<M extends Message = Message, Durable = unknown> =
 export interface Standing {
   readonly role?: 'follower' | 'candidate' | 'leader' | 'coordinator' | undefined;
   readonly term?: number;
+  /** A coordinator's epoch, which is the first part of every token that it grants. */
+  readonly epoch?: number;
+  /** When a new coordinator stops waiting for its predecessor's leases, on its own clock. */
+  readonly oldLeasesEndAt?: number;
   /** The highest ballot that the member has promised to respect. */
   readonly ballot?: number;
   readonly votedFor?: number | undefined;

@@ -2,7 +2,7 @@
 import type { JSX } from 'preact';
 import type { Layout } from './layout.ts';
 import type { MemberNow } from './moment.ts';
-import type { Scene } from './scenes.ts';
+import { nameMember, type Scene } from './scenes.ts';
 import { capitalize, formatMember, formatRunningMs, formatToken } from './words.ts';
 
 const STATES = {
@@ -14,18 +14,20 @@ const STATES = {
 };
 
 /** Summarizes a member's state in a word or two, such as "leader" or "paused." */
-function describeRole({ states, status }: MemberNow): string {
+function describeRole({ states, status }: MemberNow, scene: Scene): string {
   const trouble = (['crashed', 'paused', 'cut'] as const).find((state) => states.includes(state));
   const holder = status?.role === 'leader' ? 'leader' : 'holder';
   if (trouble === 'paused' && states.includes('holds')) return `paused ${holder}`;
   if (trouble) return STATES[trouble];
   if (states.includes('holds')) return holder;
+  if (status?.role === 'coordinator') return scene.coordinator;
   return status?.role ?? (states.includes('waits') ? 'waiting' : '');
 }
 
 function describeTerm({ status, token }: MemberNow): string {
   if (status?.term !== undefined) return `term ${status.term}`;
   if (token !== undefined) return `token ${formatToken(token)}`;
+  if (status?.epoch) return `epoch ${status.epoch}`;
   return status?.ballot ? `ballot ${status.ballot}` : '';
 }
 
@@ -40,12 +42,13 @@ function describeTimer({ status, leftMs, states }: MemberNow): string {
   return `${status.timer.title} ${formatRunningMs(leftMs, status.timer.totalMs)}`;
 }
 
-function describeBriefly(now: MemberNow): string {
+function describeBriefly(now: MemberNow, scene: Scene): string {
   const { states, status } = now;
   const stopped = states.find((state) => state === 'paused' || state === 'crashed');
   if (stopped) return stopped;
-  if (states.includes('holds')) return describeTerm(now) || describeRole(now);
-  if (status?.votedFor === undefined) return describeTerm(now) || describeRole(now);
+  if (states.includes('holds') || status?.votedFor === undefined) {
+    return describeTerm(now) || describeRole(now, scene);
+  }
   const term = status.term === undefined ? 'voted ' : `term ${status.term}, `;
   return `${term}for ${formatMember(status.votedFor)}`;
 }
@@ -61,7 +64,8 @@ export function Member(props: {
   const { states, status, leftMs = 0 } = now;
   const [x, y] = layout.places[member]!;
   const letter = formatMember(member);
-  const [role, term] = [describeRole(now), describeTerm(now)];
+  const name = capitalize(nameMember(scene, member));
+  const [role, term] = [describeRole(now, scene), describeTerm(now)];
   const standing = [term, describeVote(now)].filter(Boolean).join(', ');
   const state = states.map((name) => STATES[name]).join(', ') || 'idle';
   const summary = [`${letter}: ${state}`, standing].filter(Boolean).join('; ');
@@ -89,7 +93,7 @@ export function Member(props: {
           {layout.isWide && (
             <path
               class="icon"
-              d={scene.icon}
+              d={scene.roles[member]?.icon ?? scene.icon}
               transform={
                 layout.detail === 'full'
                   ? 'scale(.85) translate(-8 -8)'
@@ -100,14 +104,16 @@ export function Member(props: {
         </svg>
         {layout.detail !== 'full' && <span class="letter">{letter}</span>}
       </button>
-      {layout.detail === 'compact' && <div class="label">{describeBriefly(now)}</div>}
+      {layout.detail === 'compact' && (
+        <div class="label">
+          {scene.roles[member] && <b>{name}</b>}
+          <div>{describeBriefly(now, scene)}</div>
+        </div>
+      )}
       {layout.detail === 'full' && (
         <div class="label">
           <div>
-            <b>
-              {capitalize(member === scene.witness ? 'witness' : scene.member)} {letter}
-            </b>{' '}
-            {role && <span class="role">{role}</span>}
+            <b>{name}</b> {role && <span class="role">{role}</span>}
           </div>
           <div>
             {standing}

@@ -1,8 +1,9 @@
 /** Turns a run's events into captions that each say what just happened. */
 import type { Fault } from '../../../simulator/src/world/setup.ts';
 import type { MemberPeriod, Picture, Write } from './picture.ts';
-import type { Scene } from './scenes.ts';
+import { nameMember, type Scene } from './scenes.ts';
 import { type Draft, READ_MS, type Run, type Sentence } from './sentence.ts';
+import type { Status } from './statuses.ts';
 import { tellDepartures, tellPurges, tellQueueing, tellRepairs } from './view-narration.ts';
 import { capitalize, formatMember, formatMs, formatToken } from './words.ts';
 
@@ -26,7 +27,7 @@ const NARRATORS: Readonly<Record<Scene['view'], readonly Narrator[]>> = {
  */
 export function narrate(picture: Picture, scene: Scene): Sentence[] {
   const holds = picture.periods.filter(({ state }) => state === 'holds');
-  const name = (member: number): string => `${scene.member} ${formatMember(member)}`;
+  const name = (member: number): string => nameMember(scene, member);
   const run = { ...picture, scene, holds, name };
   const tones = Object.keys(READ_MS);
   const start = `All ${picture.members.toLocaleString('en')} ${scene.member}s start healthy`;
@@ -71,16 +72,26 @@ function tellRequests({ periods, name, scene: { lock } }: Run): Draft[] {
   return drafts;
 }
 
-function tellCoordinators({ statuses, name }: Run): Draft[] {
+function tellCoordinators({ statuses, holds, name }: Run): Draft[] {
   return statuses.flatMap((own, member) =>
     own
       .filter(({ role }, i) => role === 'coordinator' && role !== own[i - 1]?.role)
-      .map(({ atMs }) => ({
-        atMs,
+      .map((status) => ({
+        atMs: status.atMs,
         tone: 'change',
-        text: `${name(member)} becomes the coordinator`,
+        text: `${name(member)} ${describeTakeover(status, holds[0])}`,
       })),
   );
+}
+
+function describeTakeover(
+  { atMs, epoch, oldLeasesEndAt }: Status,
+  firstHold: MemberPeriod | undefined,
+): string {
+  if (!epoch) return 'becomes the coordinator';
+  if (!firstHold || atMs < firstHold.fromMs) return `takes charge and starts epoch ${epoch}`;
+  const waiting = oldLeasesEndAt === undefined ? "doesn't wait" : 'waits';
+  return `starts epoch ${epoch}, and ${waiting} for the old leases to expire`;
 }
 
 /** Narrates the start of each election, naming only the term's first candidate. */
@@ -103,7 +114,10 @@ function tellElections({ statuses, name }: Run): Draft[] {
 function tellHolders(run: Run): Draft[] {
   return run.holds.flatMap((hold): Draft[] => {
     const entry: Draft = { atMs: hold.fromMs, ...describeEntry(run, hold) };
-    if (hold.why !== 'expired') return [entry];
+    const continues = run.holds.some(
+      (next) => next !== hold && next.member === hold.member && next.fromMs === hold.toMs,
+    );
+    if (hold.why !== 'expired' || continues) return [entry];
     const text = `${run.name(hold.member)} gives up ${run.scene.lock}`;
     return [entry, { atMs: hold.toMs, tone: 'change', text }];
   });
@@ -121,7 +135,7 @@ function describeEntry(run: Run, { member, fromMs, token }: MemberPeriod): Omit<
   if (former === undefined) return { tone: 'routine', text: `${name} gets ${lock}${withToken}` };
   const text = `${name} takes over${withToken}, but ${formatMember(former)} still thinks it has ${lock}`;
   // Overlapping holders count as harmful if there's no token to tell them apart.
-  return { tone: token === undefined ? 'harm' : 'change', text };
+  return { tone: token === undefined || run.scene.forbidsOverlap ? 'harm' : 'change', text };
 }
 
 function tellFaults(run: Run): Draft[] {
@@ -159,8 +173,12 @@ function tellFaults(run: Run): Draft[] {
 const list = new Intl.ListFormat('en');
 const NAMED_MAX = 3;
 
-function nameAll(members: readonly number[], { member: noun }: Scene): string {
+function nameAll(members: readonly number[], scene: Scene): string {
+  const noun = scene.member;
   if (members.length > NAMED_MAX) return `${members.length.toLocaleString('en')} ${noun}s`;
+  if (members.some((member) => scene.roles[member])) {
+    return list.format(members.map((member) => nameMember(scene, member)));
+  }
   return `${noun}${members.length > 1 ? 's' : ''} ${list.format(members.map(formatMember))}`;
 }
 

@@ -53,6 +53,23 @@ test('streetlights that forget their votes elect two leaders in the same term', 
   );
 });
 
+test("a lock service's backup only grants the lock after the old holder's lease has expired", () => {
+  expect(tell(open({ scenario: 'lock-service' })).slice(-5)).toEqual([
+    'Client E gets the lock with token 5:1.',
+    'Primary B crashes.',
+    'Backup A starts epoch 125, and waits for the old leases to expire.',
+    'Client E gives up the lock.',
+    'Client D gets the lock with token 125:1.',
+  ]);
+});
+
+test("control: a backup that doesn't wait grants a lock that's still held", () => {
+  const { sentences } = open({ scenario: 'lock-service', variant: "Backup doesn't wait" });
+  expect(sentences.filter(({ tone }) => tone === 'harm').map(({ text }) => text)).toEqual([
+    'Client D takes over with token 125:1, but E still thinks it has the lock.',
+  ]);
+});
+
 const RUNS = SYSTEMS.flatMap(({ name: scenario, variants }) =>
   variants.map(({ name: variant }) => ({ scenario, variant })),
 );

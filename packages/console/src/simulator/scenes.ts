@@ -1,6 +1,7 @@
 /** Each scenario's picture and icon, and its names for the members, the lock, and the resource. */
 import { FIRST_CACHE } from '../../../simulator/src/scenarios/cdn.ts';
 import { MEMBERS_MAX } from './picture.ts';
+import { formatMember } from './words.ts';
 
 export interface Scene {
   /** The SVG path of a 16 × 16 outline icon. */
@@ -14,8 +15,12 @@ export interface Scene {
   readonly view: 'members' | 'mesh' | 'delay' | 'caches' | 'queue';
   /** The maximum number of members to draw. A larger group only shows its first members. */
   readonly membersMax: number;
-  /** The index of a member that votes but never holds the lock. */
-  readonly witness?: number;
+  /** The members that have their own name or icon, by index. */
+  readonly roles: Readonly<Record<number, Partial<Pick<Scene, 'member' | 'icon'>>>>;
+  /** The label for a member that grants the lock to the others. */
+  readonly coordinator: string;
+  /** True if two holders at once count as damage, even though their tokens differ. */
+  readonly forbidsOverlap?: boolean;
 }
 
 const LAPTOP = 'M3 3h10v8H3zM1 13.5h14';
@@ -27,6 +32,8 @@ const SERVERS: Scene = {
   resource: 'database',
   view: 'members',
   membersMax: MEMBERS_MAX,
+  roles: {},
+  coordinator: 'coordinator',
 };
 
 const SCENES: Readonly<Record<string, Partial<Scene>>> = {
@@ -42,6 +49,18 @@ const SCENES: Readonly<Record<string, Partial<Scene>>> = {
     member: 'headset',
   },
   builds: { icon: LAPTOP, member: 'laptop', lock: 'the lease', resource: 'file server' },
+  'lock-service': {
+    member: 'machine',
+    roles: {
+      0: { member: 'backup' },
+      1: { member: 'primary' },
+      2: { member: 'tiebreaker', icon: 'M2 2h12v12H2zM5 8l2 2.5 4-5' },
+      3: { member: 'client', icon: LAPTOP },
+      4: { member: 'client', icon: LAPTOP },
+    },
+    coordinator: 'in charge',
+    forbidsOverlap: true,
+  },
   'paused-leader': { lock: 'the leader role' },
   printer: { icon: LAPTOP, member: 'laptop', resource: 'printer' },
   robots: {
@@ -53,7 +72,7 @@ const SCENES: Readonly<Record<string, Partial<Scene>>> = {
     icon: 'M1 9h14v5H1zM4 9V3M12 9V3',
     member: 'router',
     lock: 'the leader role',
-    witness: 2,
+    roles: { 2: { member: 'witness' } },
   },
   rovers: {
     icon: 'M1 7h14v4H1zM11 7V2h3M3 13v1M8 13v1M13 13v1',
@@ -76,6 +95,11 @@ const SCENES: Readonly<Record<string, Partial<Scene>>> = {
 /** Whether the stage shows members that the reader can click, rather than caches or a queue. */
 export function drawsMembers({ view }: Scene): boolean {
   return view !== 'caches' && view !== 'queue';
+}
+
+/** Returns a member's name as it appears in labels and captions, such as "backup A." */
+export function nameMember(scene: Scene, member: number): string {
+  return `${scene.roles[member]?.member ?? scene.member} ${formatMember(member)}`;
 }
 
 export function findScene(scenario: string): Scene {

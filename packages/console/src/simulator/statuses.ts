@@ -29,7 +29,8 @@ const ELECTION_TIMER = 'election in';
  */
 const TIMERS = Object.entries({
   expire: LEASE_TIMER,
-  'office: expire': 'primary for',
+  'old leases': 'old leases expire in',
+  'office: expire': 'votes expire in',
   'grant ends': 'grant expires in',
   vote: VOTE_TIMER,
   elect: ELECTION_TIMER,
@@ -51,9 +52,13 @@ export function recordStatus(
 ): void {
   const standing = algorithm.describe?.(host.state) ?? {};
   const last = statuses.at(-1);
+  const deadlines: Readonly<Record<string, number | undefined>> = {
+    vote: standing.voteEndsAt,
+    'old leases': standing.oldLeasesEndAt,
+  };
   let timer: Timer | undefined;
   for (const [name, title] of TIMERS) {
-    const localMs = name === 'vote' ? standing.voteEndsAt : host.timers.get(name);
+    const localMs = deadlines[name] ?? host.timers.get(name);
     if (localMs === undefined) continue;
     const dueMs = host.realTime(localMs);
     const totalMs = last?.timer?.localMs === localMs ? last.timer.totalMs : dueMs - atMs;

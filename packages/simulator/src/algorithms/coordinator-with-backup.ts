@@ -98,10 +98,12 @@ export function coordinatorWithBackup(
       office: office.start({ ...self, members: VOTERS }, record),
     }),
 
-    describe: (state) => ({
-      ...(state.office.self.id < VOTERS && office.describe!(state.office)),
-      ...lock.describe!(state.lock),
-    }),
+    describe(state) {
+      if (state.lock.office) return lock.describe!(state.lock);
+      // Leave out the ballot, which changes with every renewal and has nothing to do with the lock.
+      const { ballot: _, ...vote } = office.describe!(state.office);
+      return vote;
+    },
 
     step(state, input, now) {
       const { id } = state.office.self;

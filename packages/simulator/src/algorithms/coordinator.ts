@@ -25,6 +25,11 @@ export interface CoordinatorOptions {
   readonly ttlMs: number;
   /** The maximum difference between two clocks' rates. Defaults to 0.001. */
   readonly drift?: number;
+  /**
+   * Whether a new coordinator waits for its predecessor's grants to expire. Defaults to true, and
+   * turning it off is unsafe.
+   */
+  readonly waitsForOldGrants?: boolean;
 }
 
 /** `request` is a per-client sequence number that lets the coordinator recognize retries. */
@@ -78,6 +83,8 @@ export interface CoordinatorState {
 }
 
 const NUMBERS_PER_EPOCH = 2 ** 32;
+/** Stands in for whoever got the lock from the previous coordinator. */
+const UNKNOWN_CLIENT = -1;
 
 type CoordinatorOutputs = readonly Output<CoordinatorMessage, never>[];
 
@@ -86,7 +93,7 @@ export interface CoordinatorMachine extends Algorithm<CoordinatorState, Coordina
 }
 
 export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
-  const { ttlMs, drift = 0.001 } = options;
+  const { ttlMs, drift = 0.001, waitsForOldGrants = true } = options;
 
   // Coordinator
 
@@ -96,9 +103,9 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
    */
   function takeOffice(state: CoordinatorState, epoch: number, now: number): CoordinatorOutputs {
     state.office = { epoch, grants: 0, holder: undefined, queue: [] };
-    if (epoch === 0) return NOTHING;
+    if (epoch === 0 || !waitsForOldGrants) return NOTHING;
     const untilMs = now + ttlMs * (1 + drift);
-    state.office.holder = { client: -1, request: 0, token: 0, untilMs };
+    state.office.holder = { client: UNKNOWN_CLIENT, request: 0, token: 0, untilMs };
     return [setTimer('grant ends', untilMs)];
   }
 
@@ -192,7 +199,15 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
       grantor: 0,
     }),
 
-    describe: ({ office }) => (office ? { role: 'coordinator' } : {}),
+    describe({ office }) {
+      if (!office) return {};
+      const { epoch, holder } = office;
+      return {
+        role: 'coordinator',
+        epoch,
+        ...(holder?.client === UNKNOWN_CLIENT && { oldLeasesEndAt: holder.untilMs }),
+      };
+    },
 
     step(state, input, now) {
       const { office, self } = state;
