@@ -43,7 +43,7 @@ interface Service {
 
 export const story = defineStory({
   name: 'file-lock-service',
-  about: 'a retried lock request only counts once, and a lock outlasts a failover to the standby',
+  about: 'a retried lock request only counts once, and a promoted standby waits for the old lease',
   needs: { ...POSTGRES_NEEDS, pg_basebackup: 'postgresql' },
   expected: {
     "anna's retry keeps her token": true,
