@@ -1,12 +1,10 @@
 /** Radio media: one shared channel, or directional antennas that reach a few members at a time. */
-import { LOST, type Medium } from './network.ts';
+import type { Medium } from './network.ts';
 
 export interface Channel {
   readonly kilobitsPerSecond: number;
   /** The overhead per frame. Defaults to IEEE 802.15.4's preamble, header, and checksum. */
   readonly overheadBytes?: number;
-  /** The probability that a receiver misses a transmission. */
-  readonly loss?: number;
 }
 
 export function airTimeMs(
@@ -21,8 +19,7 @@ export function airTimeMs(
  * free.
  */
 export function sharedChannel(channel: Channel): Medium {
-  const { loss = 0 } = channel;
-  return (_, random) => {
+  return () => {
     let freeMs = 0;
     let idleMs = 0;
     return {
@@ -32,7 +29,7 @@ export function sharedChannel(channel: Channel): Medium {
         freeMs = Math.max(freeMs, nowMs) + airTimeMs(channel, bytes);
         return freeMs;
       },
-      arrivalMs: (_transit, sentMs) => (loss > 0 && random.chance(loss) ? LOST : sentMs),
+      arrivalMs: (_transit, sentMs) => sentMs,
     };
   };
 }
