@@ -8,6 +8,9 @@ import { findBlocks } from '../../scripts/markdown.ts';
 import type { ExampleStory } from '../experiments/as-documented/examples/support/story.ts';
 
 const REQUIRED = [
+  'The paused client',
+  'Unique usernames',
+  'Single-leader writes',
   'Seat booking',
   'Ticket gates',
   "A game's unique item",
@@ -83,6 +86,22 @@ async function exists(command: string): Promise<boolean> {
 
 test('the page has a labeled entry for every required system, feature, and algorithm', () => {
   expect(ENTRIES.map(({ title }) => title)).toEqual(expect.arrayContaining(REQUIRED));
+});
+
+test('the opening table has each system, with the first label and command from its entry', () => {
+  const rows = PAGE.matchAll(/^\| \[.+?\]\(#(.+?)\) \| .+? \| (\w+) \| `(.+?)` \|$/gm);
+  // The entries after this one are its features, and then the algorithms.
+  const last = ENTRIES.findIndex(({ title }) => title === 'etcd-style coordination service');
+  expect([...rows].map((row) => row.slice(1))).toEqual(
+    ENTRIES.slice(0, last + 1).map(({ title, label, commands }) => [
+      title
+        .toLowerCase()
+        .replaceAll(/[^\w -]/g, '')
+        .replaceAll(' ', '-'),
+      label.split(' ')[0],
+      commands[0],
+    ]),
+  );
 });
 
 test.each(COMMANDS)('`%s` exists', async (command) => {
