@@ -176,6 +176,23 @@ describe.skipIf(!installed('chromium') || !hasPostgres)('the console with a data
     ]);
   });
 
+  test("lists an external call before the error that it caused in a job's history", async () => {
+    const { holdfast, visit, texts } = await start();
+    const payments = holdfast.defineJob(
+      'payment',
+      (_, job) => job.effect('charge', () => fail('declined'), { hadNoEffect: () => true }),
+      { retries: 0 },
+    );
+    await expect(payments.enqueueAndWait(undefined, { id: 'a' })).rejects.toThrow();
+    await visit('jobs/a?name=payment');
+    await texts('.story b').toEqual([
+      'Enqueued',
+      'Called an external API',
+      'Attempt 1 threw an error',
+      'Failed',
+    ]);
+  });
+
   test('says how many attempts are missing from a long history', async () => {
     const { holdfast, visit, texts } = await start();
     const imports = holdfast.defineJob('import', () => fail('no'), { retries: 11, backoff: 0 });
