@@ -8,6 +8,9 @@ import { findBlocks } from '../../scripts/markdown.ts';
 import type { ExampleStory } from '../experiments/as-documented/examples/support/story.ts';
 
 const REQUIRED = [
+  'The paused client',
+  'Unique usernames',
+  'Single-leader writes',
   'Seat booking',
   'Ticket gates',
   "A game's unique item",
@@ -76,12 +79,29 @@ async function exists(command: string): Promise<boolean> {
     if (!names('example').includes(rest)) return false;
     return !((await load('example', rest)) as ExampleStory).isStandalone;
   }
+  if (script === 'run prove') return names('prove').includes(rest);
   // The simulator's own tests run the scenarios, which takes too long to repeat here.
   return script === 'start' && SCENARIOS.some(({ name }) => rest === `simulator run ${name}`);
 }
 
 test('the page has a labeled entry for every required system, feature, and algorithm', () => {
   expect(ENTRIES.map(({ title }) => title)).toEqual(expect.arrayContaining(REQUIRED));
+});
+
+test('the opening table has each system, with the first label and command from its entry', () => {
+  const rows = PAGE.matchAll(/^\| \[.+?\]\(#(.+?)\) \| .+? \| (\w+) \| `(.+?)` \|$/gm);
+  // The entries after this one are its features, and then the algorithms.
+  const last = ENTRIES.findIndex(({ title }) => title === 'etcd-style coordination service');
+  expect([...rows].map((row) => row.slice(1))).toEqual(
+    ENTRIES.slice(0, last + 1).map(({ title, label, commands }) => [
+      title
+        .toLowerCase()
+        .replaceAll(/[^\w -]/g, '')
+        .replaceAll(' ', '-'),
+      label.split(' ')[0],
+      commands[0],
+    ]),
+  );
 });
 
 test.each(COMMANDS)('`%s` exists', async (command) => {
@@ -92,6 +112,7 @@ test.each([
   'npm run example -- gone',
   'npm run example -- fedify-queue',
   'npm run gone -- seats',
+  'npm run prove -- gone',
   'npm start -- simulator run gone',
 ])('control: `%s` is reported', async (command) => {
   expect(await exists(command)).toBe(false);
