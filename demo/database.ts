@@ -8,7 +8,7 @@ import { readAddresses } from './settings.ts';
 const db = await PGlite.create();
 await db.exec(`
   create table tickets (customer text, worker text, at timestamptz default now());
-  create table bills (customer text, worker text, at timestamptz default now());
+  create table bills (run text, customer text, worker text, at timestamptz default now());
   create table orders (id text, charge text);
 `);
 // Holdfast won't store locks in a server that calls itself PGlite, because PGlite's socket server

@@ -4,17 +4,16 @@ import type { LockState } from './protocol.ts';
 import { ELECTION, SEAT_LOCK } from './settings.ts';
 
 const LOCKS = [
-  { name: ELECTION, kind: 'Election' },
-  { name: SEAT_LOCK, kind: 'Lock' },
+  { name: ELECTION, title: 'Email leader' },
+  { name: SEAT_LOCK, title: 'Lock on seat 7' },
 ] as const;
 
 /** Returns an empty list if the database doesn't respond, so that the page can still say why. */
 export function listLocks(locks: Pick<LockClient, 'inspect'>): Promise<LockState[]> {
-  const read = async ({ name, kind }: (typeof LOCKS)[number]): Promise<LockState> => {
+  const read = async ({ name, title }: (typeof LOCKS)[number]): Promise<LockState> => {
     const { holder, waiters } = await locks.inspect(name, { waitTimeout: '2s' });
     return {
-      name,
-      kind,
+      title,
       holder: holder && { name: holder.holder!, token: holder.token },
       waiters: waiters.map((waiter) => waiter.holder!),
     };

@@ -28,7 +28,7 @@ export interface Write {
 }
 
 export interface Verdict {
-  readonly isSafe: boolean;
+  readonly outcome: 'safe' | 'damage' | 'unfinished';
   readonly headline: string;
   readonly explanation: string;
 }
@@ -76,8 +76,7 @@ export interface ProcessState {
 }
 
 export interface LockState {
-  readonly name: string;
-  readonly kind: 'Election' | 'Lock';
+  readonly title: string;
   readonly holder: { readonly name: string; readonly token: number } | undefined;
   readonly waiters: readonly string[];
 }

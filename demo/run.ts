@@ -57,12 +57,15 @@ export class Run {
       },
     };
     void this.#keepRefreshing();
-    const verdict = await story.play(run).catch((error) => ({
-      isSafe: false,
-      headline: "This story couldn't finish.",
-      explanation: (signal.aborted ? signal.reason : error).message,
-    }));
+    const verdict = await story.play(run).catch(
+      (error): Verdict => ({
+        outcome: 'unfinished',
+        headline: "This story couldn't finish.",
+        explanation: (signal.aborted ? signal.reason : error).message,
+      }),
+    );
     clearTimeout(timeout);
+    this.#controller.abort(); // Stop anything that the story is still waiting for.
     await this.#refresh();
     [this.#verdict, this.#choices] = [verdict, undefined];
   }
@@ -73,10 +76,13 @@ export class Run {
 
   /** Takes the visitor's answer. If that fails, the visitor can answer again. */
   choose(choice: string): void {
-    if (!this.#choices || !Object.hasOwn(this.#choices, choice)) return;
-    this.#choices[choice]!().catch(({ message }) =>
-      this.addStep({ atMs: Date.now(), text: message }),
-    );
+    const choices = this.#choices;
+    if (!choices || !Object.hasOwn(choices, choice)) return;
+    this.#choices = undefined;
+    choices[choice]!().catch(({ message }) => {
+      this.addStep({ atMs: Date.now(), text: message });
+      if (!this.#verdict) this.#choices = choices;
+    });
   }
 
   /** Stops a running story, which could otherwise wait for a dead process until it times out. */

@@ -36,7 +36,7 @@ function Demo({ stories, locks, database, workers }: DemoState): JSX.Element {
       <section class="now" aria-label="Locks and leaders">
         <ul class="locks">
           {locks.map((lock) => (
-            <Lock key={lock.name} {...lock} />
+            <Lock key={lock.title} {...lock} />
           ))}
         </ul>
         <ul class="processes" aria-label="Processes">
@@ -79,14 +79,11 @@ function Alert(): JSX.Element | null {
   );
 }
 
-function Lock({ name, kind, holder, waiters }: LockState): JSX.Element {
-  const [verb, vacant] = kind === 'Election' ? ['leads', 'No leader'] : ['holds it', 'Free'];
+function Lock({ title, holder, waiters }: LockState): JSX.Element {
   return (
     <li data-held={holder !== undefined}>
-      <span class="faint">
-        {kind} <code>{name}</code>
-      </span>
-      <b>{holder ? `${holder.name} ${verb}` : vacant}</b>
+      <span class="faint">{title}</span>
+      <b>{holder?.name ?? 'Nobody'}</b>
       <span class="faint">{holder && `token ${holder.token}`}</span>
       <span class="faint">{waiters.length > 0 && `${waiters.join(', ')} waits`}</span>
     </li>
@@ -117,9 +114,9 @@ function Notes(): JSX.Element {
   return (
     <aside class="notes">
       <p>
-        <b>What if the database itself dies?</b> Keep your locks in an etcd cluster, where a
-        majority of the servers has to agree. The <a href="simulator/">simulator</a> shows how
-        majority voting works.
+        <b>What if the database itself dies?</b> A synchronous standby keeps your data and your
+        locks. You can also keep locks in an etcd cluster, where a majority has to agree. The{' '}
+        <a href="simulator/">simulator</a> shows how majority voting works.
       </p>
       <p class="faint">
         The workers are real processes, and their code is in <code>demo/worker</code>. The database

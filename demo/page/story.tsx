@@ -79,7 +79,7 @@ function Banner({ run, shared }: { run: RunState; shared: number | undefined }):
   const { verdict, steps, choices } = run;
   const latest = steps.at(-1);
   return (
-    <div class="banner" role="status" data-safe={verdict?.isSafe}>
+    <div class="banner" role="status" data-outcome={verdict?.outcome}>
       {verdict ? (
         <>
           <strong>{verdict.headline}</strong>

@@ -1,7 +1,7 @@
 /** Draws what each worker was doing over time, with a mark for each of its writes. */
 import type { JSX } from 'preact';
 import { TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
-import type { RunState } from '../protocol.ts';
+import type { RunState, Write } from '../protocol.ts';
 
 const WORKERS = ['worker-1', 'worker-2'];
 /** Most stories take about this long, so the timeline rarely has to shrink while one runs. */
@@ -43,7 +43,7 @@ export function Timeline({
             <i class="mark rejected" /> stale write, rejected
           </span>
         )}
-        {run.writes.some((_, index) => isDuplicate(run, index)) && (
+        {run.writes.some((write) => isDuplicate(write, run)) && (
           <span>
             <i class="mark duplicate" /> duplicate write
           </span>
@@ -82,7 +82,7 @@ function Lane(props: {
           write.worker === worker && (
             <i
               key={`write ${index}`}
-              class={`mark ${isDuplicate(run, index) ? 'duplicate' : 'write'}`}
+              class={`mark ${isDuplicate(write, run) ? 'duplicate' : 'write'}`}
               style={at(write.atMs)}
             />
           ),
@@ -91,8 +91,8 @@ function Lane(props: {
   );
 }
 
-function isDuplicate({ writes }: Events, index: number): boolean {
-  return writes.findIndex(({ item }) => item === writes[index]!.item) < index;
+function isDuplicate(write: Write, { writes }: Events): boolean {
+  return writes.some((other) => other !== write && other.item === write.item);
 }
 
 /** Returns a function that converts a time to a percentage of the timeline's width. */

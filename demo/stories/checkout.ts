@@ -65,7 +65,7 @@ function askVisitor(
 async function judge({ pool }: StoryRun, order: string, charges: number): Promise<Verdict> {
   if (charges > 1)
     return {
-      isSafe: false,
+      outcome: 'damage',
       headline: 'The card was charged twice.',
       explanation:
         "The first charge had gone through. That's why Holdfast asks instead of retrying on its own.",
@@ -73,12 +73,12 @@ async function judge({ pool }: StoryRun, order: string, charges: number): Promis
   const { rows } = await pool.query('select charge from orders where id = $1', [order]);
   if (!rows[0].charge)
     return {
-      isSafe: false,
+      outcome: 'damage',
       headline: "The card was charged, but the order doesn't have a receipt.",
       explanation: 'The job was stopped in the console before it could save one.',
     };
   return {
-    isSafe: true,
+    outcome: 'safe',
     headline: 'The job finished, and the card was charged once.',
     explanation: `Holdfast saved your answer, ${rows[0].charge}, as the order's receipt instead of calling the provider again.`,
   };

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import type { Verdict } from '../protocol.ts';
 import { SEAT_LOCK } from '../settings.ts';
-import { queryWrites, type Story, type StoryRun } from './story.ts';
+import { queryWrites, type Story, type StoryRun, until } from './story.ts';
 
 export const staleWrite: Story = {
   id: 'stale-write',
@@ -16,28 +16,31 @@ export const staleWrite: Story = {
   play,
 };
 
-async function play({ workers, pool, signal, showWrites }: StoryRun): Promise<Verdict> {
+async function play({ holdfast, workers, pool, signal, showWrites }: StoryRun): Promise<Verdict> {
   const [first, second] = workers;
+  // A sale from an interrupted run may still be waiting for the lock.
+  await until(signal, async () => !(await holdfast.locks.inspect(SEAT_LOCK)).holder);
   await pool.query('delete from tickets');
   showWrites(() => queryWrites(pool, "select 'Seat 7' as item, worker, at from tickets"));
 
   first.send({ type: 'sell-seat', customer: 'Ada', freezes: true });
-  await once(first, 'frozen', { signal });
+  await Promise.race(['frozen', 'sale-finished'].map((event) => once(first, event, { signal })));
+  if (first.state.status !== 'frozen') throw new Error(`${first.name} lost the lock too early.`);
   second.send({ type: 'sell-seat', customer: 'Ben', freezes: false });
   await Promise.all(workers.map((worker) => once(worker, 'sale-finished', { signal })));
 
   const { rows } = await pool.query('select customer from tickets order by at');
   const owners = rows.map(({ customer }) => customer).join(' and ');
-  if (rows.length === 0) throw new Error('Nobody managed to sell the seat.');
+  if (!owners.includes('Ben')) throw new Error(`${second.name} didn't sell the seat in time.`);
   if (rows.length > 1)
     return {
-      isSafe: false,
+      outcome: 'damage',
       headline: `Seat 7 was sold twice, to ${owners}.`,
       explanation:
         'Both workers took the lock, but nothing stopped the first one from writing after its lock had expired.',
     };
   return {
-    isSafe: true,
+    outcome: 'safe',
     headline: `Seat 7 was sold once, to ${owners}.`,
     explanation:
       'Each holder of a lock gets a higher fencing token. Once the database has seen a token, it rejects every write with a lower one.',

@@ -51,8 +51,12 @@ export async function until<T>(
   }
 }
 
-export async function queryWrites(pool: pg.Pool, query: string): Promise<Write[]> {
-  const { rows } = await pool.query(`${query} order by at`);
+export async function queryWrites(
+  pool: pg.Pool,
+  query: string,
+  values: string[] = [],
+): Promise<Write[]> {
+  const { rows } = await pool.query(`${query} order by at`, values);
   return rows.map(({ item, worker, at }) => ({ item, worker, atMs: at.getTime() }));
 }
 

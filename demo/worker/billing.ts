@@ -16,7 +16,7 @@ holdfast.defineJob(
     for (const [index, customer] of CUSTOMERS.entries().drop(job.checkpoint)) {
       await sleep(400, undefined, { signal: job.signal }); // Add up the customer's usage.
       const bill = (tx: pg.PoolClient) =>
-        tx.query('insert into bills values ($1, $2)', [customer, worker]);
+        tx.query('insert into bills values ($1, $2, $3)', [job.id, customer, worker]);
       // A checkpoint commits in the same transaction as the bill, so the two can't disagree.
       if (isProtected('billing')) await job.saveCheckpoint(index + 1, bill);
       else await plainTransaction(bill);

@@ -27,6 +27,8 @@ holdfast.defineJob(
       },
       {
         payload: { order: job.id },
+        // A successor waits this long for the response, in case the first worker is only slow.
+        timeout: '4s',
         async store(tx, charge, { order }) {
           await tx.query('update orders set charge = $1 where id = $2', [charge, order]);
         },

@@ -21,7 +21,7 @@ void holdfast.election(ELECTION).lead(async (leadership) => {
 
 function narrateAbort(): Promise<void> {
   if (isProtected('cut-off-leader'))
-    return say("can't renew its lease, so it stops before the lease expires.", {
+    return say("can't renew its lease, so it stops sending emails.", {
       activity: { kind: 'down', label: 'stopped' },
     });
   return say("can't renew its lease, but it doesn't check, and keeps sending emails.", {

@@ -54,16 +54,26 @@ test("a second click doesn't start anything while a story is running", async () 
   expect(await readRun('billing')).toBeUndefined();
 });
 
-test('a story stops when its worker dies, and the next one works after a restart', async () => {
-  await press('Freeze a lock holder');
-  await expect.poll(readStatuses, PATIENTLY).toEqual(['frozen', 'running']);
-  process.kill((await demo.readState()).workers[0]!.pid!, 'SIGKILL');
-  expect(await waitForVerdict('stale-write')).toContain('worker-1 process died (SIGKILL)');
-  await post('demo/restart');
-  await expect.poll(readStatuses, PATIENTLY).toEqual(['running', 'running']);
-  await press('Kill the leader mid-run');
-  expect(await waitForVerdict('billing')).toContain('exactly once');
-});
+test.each([
+  ['stale-write', 'Freeze a lock holder', /freezes/, 'sold once'],
+  ['cut-off-leader', 'Cut off the leader', /is the leader/, 'never more than one'],
+  ['billing', 'Kill the leader mid-run', /leads the run/, 'exactly once'],
+] as const)(
+  'the %s story stops when its worker dies, and works right after a restart',
+  async (id, button, step, verdict) => {
+    await press(button);
+    const findVictim = async () =>
+      (await readRun(id))!.steps.find(({ text }) => step.test(text))?.worker;
+    await expect.poll(findVictim, PATIENTLY).toBeDefined();
+    const [victim, { workers }] = [await findVictim(), await demo.readState()];
+    process.kill(workers.find(({ name }) => name === victim)!.pid!, 'SIGKILL');
+    expect(await waitForVerdict(id)).toContain(`${victim} process died (SIGKILL)`);
+    await post('demo/restart');
+    await expect.poll(readStatuses, PATIENTLY).toEqual(['running', 'running']);
+    await press(button);
+    expect(await waitForVerdict(id)).toContain(verdict);
+  },
+);
 
 test('the payment story reports the damage if the visitor charges the card again', async () => {
   await press('Kill a worker mid-payment');

@@ -51,7 +51,7 @@ export const experiment: Experiment = {
       faults.push(...(await inspectView({ ...context, page }, `demo-${view}`)));
     };
     const visit = { ...context, page, demo, inspect };
-    await page.getByText(/^worker-\d leads$/).waitFor();
+    await page.locator('.locks li', { hasText: /^Email leaderworker-\d/ }).waitFor();
     await inspect('start');
 
     const checks = {
@@ -199,7 +199,7 @@ async function runUnprotected(visit: Visit, title: string, view: string): Promis
   const { page } = visit;
   await page.setViewportSize(PHONE);
   await press(page, title, 'Try it without');
-  const banner = page.locator('.banner[data-safe="false"]');
+  const banner = page.locator('.banner[data-outcome="damage"]');
   await page.locator('.banner strong').waitFor({ timeout: STORY_MS_MAX });
   const box = await banner.boundingBox();
   const isInView = box !== null && box.y >= 0 && box.y + box.height <= PHONE.height;
