@@ -68,6 +68,7 @@ export default defineConfig({
     },
   },
   transformPageData({ relativePath, frontmatter }) {
+    if (relativePath === 'systems.md') frontmatter.pageClass = 'systems';
     if (relativePath.startsWith('reference/api/'))
       Object.assign(frontmatter, { outline: [2, 3], pageClass: 'api', prev: false, next: false });
   },
