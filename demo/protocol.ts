@@ -3,7 +3,7 @@
 export type StoryId = 'stale-write' | 'cut-off-leader' | 'billing' | 'checkout';
 
 /** What a worker is doing, until one of its later steps says otherwise. */
-export interface Activity {
+interface Activity {
   /** A worker is `stale` if it acts like the holder of a lock that it has lost. */
   readonly kind: 'holding' | 'waiting' | 'down' | 'stale' | 'idle';
   readonly label?: string;

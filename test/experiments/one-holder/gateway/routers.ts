@@ -55,7 +55,7 @@ export function keepalivedGateway(context: Context, hosts: HostCluster): Gateway
   };
 }
 
-export function keepalivedConfig(
+function keepalivedConfig(
   network: HostCluster['network'],
   router: number,
   address: string,
