@@ -8,6 +8,7 @@ import { findFreePort, listen } from './listen.ts';
 import { listLocks } from './lock-list.ts';
 import { createDemoServer } from './server.ts';
 import { startServices } from './services.ts';
+import { WORKERS } from './settings.ts';
 import { Tour } from './tour.ts';
 
 const DEFAULT_PORT = 8420;
@@ -33,8 +34,8 @@ export async function runDemo({ port, stopped, buildPages }: DemoOptions): Promi
   });
   const file = new URL('worker.mjs', import.meta.url);
   const workers = [
-    new Child('worker-1', { file, addresses }),
-    new Child('worker-2', { file, addresses }),
+    new Child(WORKERS[0], { file, addresses }),
+    new Child(WORKERS[1], { file, addresses }),
   ] as const;
   const children = [database, ...workers];
 

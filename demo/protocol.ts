@@ -59,6 +59,7 @@ export interface StoryOutline {
 }
 
 export interface StoryState extends StoryOutline {
+  readonly canStart: boolean;
   /** The story's latest run. */
   readonly run: RunState | undefined;
 }

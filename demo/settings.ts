@@ -2,6 +2,7 @@
 
 /** Shorter than the default of 10 seconds, so that you don't have to wait long for a takeover. */
 export const TTL_SECONDS = 3;
+export const WORKERS = ['worker-1', 'worker-2'] as const;
 export const ELECTION = 'notifier';
 export const SEAT_LOCK = 'seats/7';
 export const CUSTOMERS = 'Ada Ben Cleo Dev Eva Finn Gia Hal Ivy Joe Kim Leo'.split(' ');

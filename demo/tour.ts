@@ -20,6 +20,7 @@ export class Tour {
   get stories(): StoryState[] {
     return STORIES.map(({ play, ...outline }) => ({
       ...outline,
+      canStart: this.#canStart(outline.id),
       run: this.#runs.get(outline.id)?.state,
     }));
   }
@@ -28,7 +29,7 @@ export class Tour {
   press(button: string): void {
     for (const run of this.#runs.values()) run.choose(button);
     const story = STORIES.find((one) => [one.button, one.unprotectedButton].includes(button));
-    if (story && this.#canStart(story)) void this.#play(story, button === story.button);
+    if (story && this.#canStart(story.id)) void this.#play(story, button === story.button);
   }
 
   addStep({ story, step }: Extract<Report, { type: 'step' }>): void {
@@ -39,7 +40,7 @@ export class Tour {
     for (const run of this.#runs.values()) run.interrupt(reason);
   }
 
-  #canStart({ id }: Story): boolean {
+  #canStart(id: StoryId): boolean {
     const { database, workers } = this.#stage;
     return (
       [database, ...workers].every(({ state }) => state.status === 'running') &&

@@ -27,10 +27,6 @@ function Page(): JSX.Element {
 function Demo({ stories, locks, database, workers }: DemoState): JSX.Element {
   const processes = [database, ...workers];
   const selected = stories.find(({ id }) => fragment.value === `#${id}`) ?? stories[0]!;
-  const isReady =
-    isReachable.value &&
-    processes.every(({ status }) => status === 'running') &&
-    stories.every(({ run }) => run?.status !== 'running');
   return (
     <div class="demo">
       <section class="now" aria-label="Locks and leaders">
@@ -46,7 +42,7 @@ function Demo({ stories, locks, database, workers }: DemoState): JSX.Element {
         </ul>
       </section>
       <StoryList stories={stories} selected={selected} />
-      <Story key={selected.id} story={selected} isReady={isReady} />
+      <Story key={selected.id} story={selected} />
       <Notes />
     </div>
   );

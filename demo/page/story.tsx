@@ -4,12 +4,12 @@ import { useEffect, useRef } from 'preact/hooks';
 import { countSharedDigits, TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
 import { Tokens } from '../../packages/console/src/tokens.tsx';
 import type { RunState, Step, StoryState, Write } from '../protocol.ts';
-import { press } from './state.ts';
+import { isReachable, press } from './state.ts';
 import { Timeline } from './timeline.tsx';
 
-export function Story({ story, isReady }: { story: StoryState; isReady: boolean }): JSX.Element {
+export function Story({ story }: { story: StoryState }): JSX.Element {
   const { title, summary, button, unprotectedButton, run } = story;
-  const isEnabled = isReady && (!run || run.status === 'finished');
+  const isEnabled = isReachable.value && story.canStart;
   return (
     <section class="story" aria-label={title} data-status={run?.status ?? 'new'}>
       <h2>{title}</h2>

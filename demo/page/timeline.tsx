@@ -2,8 +2,8 @@
 import type { JSX } from 'preact';
 import { TOKEN_PATTERN } from '../../packages/console/src/token-digits.ts';
 import type { RunState, Write } from '../protocol.ts';
+import { WORKERS } from '../settings.ts';
 
-const WORKERS = ['worker-1', 'worker-2'];
 /** Most stories take about this long, so the timeline rarely has to shrink while one runs. */
 const SPAN_MS_MIN = 9_000;
 /** The most time that the timeline spends on one wait, such as the wait for a visitor's answer. */

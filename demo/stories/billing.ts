@@ -37,7 +37,8 @@ async function play(run: StoryRun): Promise<Verdict> {
   const readBills = showWrites(() =>
     queryWrites(pool, 'select customer as item, worker, at from bills where run = $1', [id]),
   );
-  const isOver = async () => isFinished(await holdfast.defineJob('billing').get(id));
+  const runs = holdfast.defineJob('billing');
+  const isOver = async () => isFinished(await runs.get(id));
 
   await until(signal, async () => (await readBills()).length >= BILLS_BEFORE_CRASH || isOver());
   if (!(await isOver()))

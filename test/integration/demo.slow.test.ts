@@ -47,9 +47,12 @@ test("other websites can't start a story or read the console", async () => {
 });
 
 test("a second click doesn't start anything while a story is running", async () => {
-  await Promise.all([press('Cut off the leader'), press('Cut off the leader')]);
+  await press('Cut off the leader');
+  const first = await readRun('cut-off-leader');
+  await press('Cut off the leader');
   await press('Kill the leader mid-run');
-  const { steps } = await waitForStatus('cut-off-leader', 'finished');
+  const { steps, startedAtMs } = await waitForStatus('cut-off-leader', 'finished');
+  expect(startedAtMs).toBe(first!.startedAtMs);
   expect(steps.filter(({ text }) => /is cut off|rejoins/.test(text))).toHaveLength(2);
   expect(await readRun('billing')).toBeUndefined();
 });
@@ -91,6 +94,14 @@ test('the payment story finishes if the visitor abandons the payment in the cons
   const { version } = (await effect.json()) as { version: string };
   await useConsole({ api: 'resolve-effect', id, decision: 'abandon', version });
   expect(await waitForVerdict('checkout')).toContain("doesn't have a receipt");
+});
+
+test('the payment story finishes if the visitor cancels its job in the console', async () => {
+  await press('Kill a worker mid-payment');
+  await waitForStatus('checkout', 'waiting-for-visitor');
+  await useConsole({ api: 'cancel-job', name: 'checkout', id: 'order-3' });
+  expect(await waitForVerdict('checkout')).toContain("doesn't have a receipt");
+  expect(await readStatuses()).toEqual(['running', 'running']);
 });
 
 test('a bad port gets an error that says what to do', async () => {

@@ -59,6 +59,9 @@ test('first-minute: the guard rejects a stale write that would otherwise erase a
   expect(report, log.join('\n')).toEqual({
     ok: true,
     results: { 'balance at the end': 180, 'stale writes rejected': 1 },
-    control: { 'without the guard: balance at the end': 130 },
+    control: {
+      'without the guard: balance at the end': 130,
+      'without the guard: stale writes rejected': 0,
+    },
   });
 }, 180_000);

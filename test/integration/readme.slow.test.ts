@@ -17,7 +17,6 @@ import { installPacked } from '../../scripts/packed.mjs';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 
 const CLEAN_EXIT = [0, null];
-const PATIENTLY = { timeout: 60_000 };
 const SAMPLES = readSamples('README.md');
 const [LEADER = '', LOCK_AND_SCHEDULE = '', ON_ETCD = ''] = SAMPLES;
 /** The README leaves graceful shutdown to the guides. */
@@ -53,7 +52,7 @@ function startProgram(args: string[], options: SpawnOptionsWithoutStdio) {
   return {
     child,
     lines: () => output.trim().split('\n'),
-    printed: (text: string) => expect.poll(() => output, PATIENTLY).toContain(text),
+    printed: (text: string) => expect.poll(() => output, { timeout: 30_000 }).toContain(text),
     stop(signal: NodeJS.Signals) {
       child.kill(signal);
       return exit;

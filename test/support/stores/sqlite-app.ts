@@ -1,6 +1,6 @@
 /**
- * The README's program on SQLite, with no `locks` option. It prints one JSON line for each event,
- * and takes its commands from standard input.
+ * A lock, a job, a schedule, and a leader on SQLite, with no `locks` option. It prints one JSON
+ * line for each event, and takes its commands from standard input.
  */
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';

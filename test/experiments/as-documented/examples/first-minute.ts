@@ -10,7 +10,7 @@ export const story = defineStory({
     'Both deposits were saved, because Anna started over after the guard rejected her write.',
   controls: [
     withoutGuard('deposit.ts', 'file', {
-      harm: { 'balance at the end': 130 },
+      harm: { 'balance at the end': 130, 'stale writes rejected': 0 },
       damage: "Ben's deposit is gone. Anna's stale write left the balance at 130 instead of 180.",
     }),
   ],

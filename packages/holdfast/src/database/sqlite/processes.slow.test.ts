@@ -25,7 +25,7 @@ const PROGRAM = fileURLToPath(
   new URL('../../../../../test/support/stores/sqlite-app.ts', import.meta.url),
 );
 const DEFAULT_TTL_MS = 10_000;
-/** Shorter than the default only to save time. The README's program uses the default. */
+/** Shorter than the default only to save time. The failover test uses the default. */
 const TTL_MS = 3_000;
 const FAR_AHEAD = 2 ** 47;
 const NOBODY = 65_534;
@@ -93,7 +93,7 @@ describe.each(['better-sqlite3', 'node:sqlite'] as const)('with %s', async (driv
     return { folder, file, read, run, writeOnce, loseDirectory, moveMarksAhead };
   }
 
-  test("the README's program runs, and replaces a frozen leader within one TTL plus two seconds", async () => {
+  test('a program with default settings runs, and replaces a frozen leader within one TTL plus two seconds', async () => {
     const { read, run } = start();
     const [leader, standby] = await Promise.all([run(), run()]);
     leader.send('readme');
