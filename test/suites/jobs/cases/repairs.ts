@@ -3,10 +3,14 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/index.ts';
+import { checkInDoubt } from '../../../../packages/holdfast/src/jobs/worker/recovery.ts';
 import { fails, nothing } from '../../database/scene.ts';
+import { holdNext } from '../keys.ts';
 import { type Case, cases, fail, JOB, jobsFor, range, type Scene, Stop, until } from '../scene.ts';
 
 const DAY_MS = 86_400_000;
+const RESUME = /"set":\{"state":"waiting"/;
+const POSTPONE_CHECK = /"set":\{"due_at"/;
 
 /** How many days are left until a job or an effect is pruned. */
 async function readDaysLeft(
@@ -21,6 +25,25 @@ async function readDaysLeft(
 }
 
 export const REPAIR_CASES: Case[] = cases([], {
+  async 'a job resumes if its effect is resolved while a worker is checking on it'(scene) {
+    // Keep the worker that runs the job from checking on it before the test is ready.
+    const first = await scene.open();
+    first.failRequests(POSTPONE_CHECK);
+    const jobs = first.holdfast.defineJob(JOB, (_, job) => job.effect('charge', fail));
+    await jobs.enqueue(undefined, { id: 'a' });
+    await scene.untilJob('a', 'in-doubt');
+    await jobs.stop();
+    await scene.changeRow('a', { due_at: 0 });
+    const worker = await scene.open();
+    const postponement = holdNext(worker, POSTPONE_CHECK);
+    const checking = checkInDoubt(worker.tables, JOB);
+    await postponement.reached;
+    // While the worker's update has the job's row locked, the operator's update skips that row.
+    const skipped = scene.own.once(RESUME, async () => [0, 0]);
+    await scene.decide('charge', { response: null });
+    await Promise.all([skipped, postponement.resume(), checking]);
+    assert.equal((await jobs.get('a'))!.state, 'waiting');
+  },
   async 'resolving an in-doubt effect with call-again allows exactly one more call'({
     holdfast,
     decide,

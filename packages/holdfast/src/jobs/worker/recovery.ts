@@ -8,7 +8,6 @@ import {
   afterCrash,
   attemptTag,
   CANNOT_EVICT,
-  type JobChange,
   type SeenJob,
   toResumed,
   updateJob,
@@ -80,20 +79,20 @@ export async function checkInDoubt(tables: Tables, name: string): Promise<void> 
     select('jobs', { columns, where: due, orderBy: ['due_at'], limit: BATCH_ROWS }),
   ]);
   if (jobs.length === 0) return;
+  // Postpone the next check before reading the effects. This update locks the jobs' rows, and a
+  // process that resolves an effect skips locked rows, so we have to see its resolution ourselves.
+  const due_at = tables.calendarNow() + CHECK_IN_DOUBT_EVERY_MS;
+  const checked = { key: jobs.map((job) => job.key), state: due.state, due_at: due.due_at };
+  await tables.send([update('jobs', { where: checked, set: { due_at } })]);
   const key = jobs.map(({ effect_id }) => tables.keyOf(effect_id!));
   const [effects] = await tables.send([
     select('effects', { columns: ['id'], where: { key, state: 'called' } }),
   ]);
   const doubts = new Set(effects.map(({ id }) => id));
-  const change = async (chosen: typeof jobs, set: JobChange): Promise<void> => {
-    if (chosen.length === 0) return;
-    const where = { key: chosen.map((job) => job.key), state: due.state, due_at: due.due_at };
-    await tables.send([update('jobs', { where, set })]);
-  };
   const decided = jobs.filter((job) => !doubts.has(job.effect_id!));
-  const inDoubt = jobs.filter((job) => doubts.has(job.effect_id!));
-  await change(decided, toResumed(tables));
-  await change(inDoubt, { due_at: tables.calendarNow() + CHECK_IN_DOUBT_EVERY_MS });
+  if (decided.length === 0) return;
+  const where = { key: decided.map((job) => job.key), state: due.state, due_at };
+  await tables.send([update('jobs', { where, set: toResumed(tables) })]);
 }
 
 /**
