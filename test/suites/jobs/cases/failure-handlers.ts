@@ -26,6 +26,7 @@ import {
 } from '../scene.ts';
 
 const GIVE_UP = /"failure_handler":"pending"/;
+const JOB_READ = /"kind":"select","table":"jobs"/;
 const JOB_UPDATE = /"kind":"update","table":"jobs"/;
 const WITHDRAWAL = /"state":"unused"/;
 
@@ -183,10 +184,22 @@ export const FAILURE_HANDLER_CASES: Case[] = [
     ) {
       const { holdfast } = scene;
       await giveUpWithoutWorker(scene, KEY);
-      const wait = { waitTimeout: '300ms' };
-      await fails(holdfast.jobs.retry(JOB, 'a', { ...wait, force: true }), 'conflict');
-      await fails(holdfast.jobs.restart(JOB, 'a', { ...wait, force: true }), 'conflict');
-      await fails(holdfast.jobs.cancel(JOB, 'a', wait), 'conflict');
+      const operator = await scene.open();
+      for (const action of ['retry', 'restart', 'cancel'] as const) {
+        // Each read of the job seems to take 20 seconds, so the call gives up after its second one.
+        let reads = 0;
+        operator.intercept = async (text, send) => {
+          const results = await send();
+          if (JOB_READ.test(text)) {
+            reads++;
+            operator.skipAhead(20_000);
+          }
+          return results;
+        };
+        const options = { waitTimeout: '30s', force: action !== 'cancel' };
+        await fails(operator.holdfast.jobs[action](JOB, 'a', options), 'conflict');
+        assert.equal(reads, 2);
+      }
       assert.equal(await holdfast.defineJob(JOB).cancel(KEY), 0);
       assert.equal(await holdfast.jobs.cancelFailed({ name: JOB }), 0);
       assert.equal(await scene.backdate('jobs', 'a'), false);
