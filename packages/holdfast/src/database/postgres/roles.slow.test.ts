@@ -39,26 +39,39 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
     await server?.stop();
   });
 
-  it('a role without privileges is told to run `holdfast sql`, even if the owner has installed the guard', async () => {
-    await pool.query('create database prepared');
-    const url = server.url.replace(/postgres$/, 'prepared');
-    const [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
-    onTestFinished(async () => void (await Promise.all([admin.end(), application.end()])));
+  describe('a role without privileges is told to run `holdfast sql`', () => {
     const refused = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
-    await expect(createHoldfast(application)).rejects.toMatchObject(refused);
     const migration = installSql({ owner: 'migrator', apps: ['app'] });
-    await admin.query(migration);
-    for (const open of Object.values(ORMS)) {
+    let url: string;
+    let admin: pg.Pool;
+    let application: pg.Pool;
+
+    beforeAll(async () => {
+      await pool.query('create database prepared');
+      url = server.url.replace(/postgres$/, 'prepared');
+      [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
+      await admin.query(migration);
+      return async () => void (await Promise.all([admin.end(), application.end()]));
+    });
+
+    it("if the guard isn't installed", async () => {
+      await pool.query('create database empty');
+      const stranger = openPool(asRole(server.url.replace(/postgres$/, 'empty'), 'app'));
+      onTestFinished(() => stranger.end());
+      await expect(createHoldfast(stranger)).rejects.toMatchObject(refused);
+    });
+
+    it.for(Object.keys(ORMS))('if the owner has installed the guard through %s', async (name) => {
       await admin.query(
         'drop schema holdfast_guard cascade; create schema holdfast_guard authorization migrator',
       );
-      const { client, raw, close } = await open(asRole(url, 'migrator'), 1);
+      const { client, raw, close } = await ORMS[name]!(asRole(url, 'migrator'), 1);
       onTestFinished(async () => void (await close()));
       await createHoldfast(client);
       await expect(createHoldfast(application)).rejects.toMatchObject(refused);
       await raw(client, migration);
       await createHoldfast(application);
-    }
+    });
   });
 
   it('`holdfast sql` lets the application take locks, whether or not the owner has connected before', async () => {
