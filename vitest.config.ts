@@ -82,6 +82,10 @@ const REAL_TIME = [
   // When MongoDB has to compete for the CPU, writing 1,000 documents can take longer than a lease.
   'test/suites/{database,jobs}/mongodb.slow.test.ts',
   'test/suites/jobs/bursts.slow.test.ts',
+  // These send thousands of requests to a server, one after another. Each request waits for the
+  // CPU, so next to five other files, a ten-second test can take over two minutes.
+  'packages/etcd/test/kv/fake-kv.slow.test.ts',
+  'packages/holdfast/src/backend/rows/conformance.slow.test.ts',
 ];
 
 /**
