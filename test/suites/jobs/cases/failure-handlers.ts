@@ -186,17 +186,17 @@ export const FAILURE_HANDLER_CASES: Case[] = [
       await giveUpWithoutWorker(scene, KEY);
       const operator = await scene.open();
       for (const action of ['retry', 'restart', 'cancel'] as const) {
-        // Each read of the job seems to take 20 seconds, so the call gives up after its second one.
+        // Each read of the job seems to take ten minutes, so the call gives up after its second one.
         let reads = 0;
         operator.intercept = async (text, send) => {
           const results = await send();
           if (JOB_READ.test(text)) {
             reads++;
-            operator.skipAhead(20_000);
+            operator.skipAhead(600_000);
           }
           return results;
         };
-        const options = { waitTimeout: '30s', force: action !== 'cancel' };
+        const options = { waitTimeout: '15m', force: action !== 'cancel' };
         await fails(operator.holdfast.jobs[action](JOB, 'a', options), 'conflict');
         assert.equal(reads, 2);
       }
