@@ -21,6 +21,10 @@ const press = (button: string) => post(`demo/press?${new URLSearchParams({ butto
 const readRun = async (id: StoryId) =>
   (await demo.readState()).stories.find((story) => story.id === id)!.run;
 const readStatuses = async () => (await demo.readState()).workers.map(({ status }) => status);
+const readConsole = async <T>(query: Record<string, string>) => {
+  const url = `${demo.url}console/?${new URLSearchParams(query)}`;
+  return (await (await fetch(url, { headers: { [CONSOLE_HEADER]: '1' } })).json()) as T;
+};
 const useConsole = (query: Record<string, string>) =>
   post(`console/?${new URLSearchParams(query)}`, { [CONSOLE_HEADER]: '1' });
 
@@ -78,6 +82,18 @@ test.each([
   },
 );
 
+test('the billing story stops if the visitor cancels its run in the console', async () => {
+  await press('Kill the leader mid-run');
+  const running = { api: 'jobs', name: 'billing', state: 'running' };
+  const id = await vi.waitUntil(
+    async () => (await readConsole<{ items: { id: string }[] }>(running)).items[0]?.id,
+    PATIENTLY,
+  );
+  await useConsole({ api: 'cancel-job', name: 'billing', id });
+  expect(await waitForVerdict('billing')).toMatch(/stopped after \d+ bills/);
+  expect(await readStatuses()).toEqual(['running', 'running']);
+});
+
 test('the payment story reports the damage if the visitor charges the card again', async () => {
   await press('Kill a worker mid-payment');
   await waitForStatus('checkout', 'waiting-for-visitor');
@@ -89,9 +105,7 @@ test('the payment story finishes if the visitor abandons the payment in the cons
   await press('Kill a worker mid-payment');
   await waitForStatus('checkout', 'waiting-for-visitor');
   const id = 'charge/order-2';
-  const headers = { [CONSOLE_HEADER]: '1' };
-  const effect = await fetch(`${demo.url}console/?api=effect&id=${id}`, { headers });
-  const { version } = (await effect.json()) as { version: string };
+  const { version } = await readConsole<{ version: string }>({ api: 'effect', id });
   await useConsole({ api: 'resolve-effect', id, decision: 'abandon', version });
   expect(await waitForVerdict('checkout')).toContain("doesn't have a receipt");
 });
