@@ -57,11 +57,12 @@ const ALONE = [
  * busy machine. They run one file at a time, after all the others.
  */
 const REAL_TIME = [
-  'packages/etcd/src/backend/primitives.slow.test.ts',
+  'packages/etcd/src/backend/{conformance,primitives}.slow.test.ts',
   'packages/etcd/src/client/channel.slow.test.ts',
   'packages/holdfast/src/backend/database/notifications.test.ts',
   'packages/holdfast/src/backend/directory/{conformance,unresponsive-owner}.slow.test.ts',
-  'packages/holdfast/src/backend/redis/{backend,data-loss}.test.ts',
+  'packages/holdfast/src/backend/postgres/conformance.test.ts',
+  'packages/holdfast/src/backend/redis/{backend,conformance,data-loss}.test.ts',
   'packages/holdfast/src/backend/rows/primitives.slow.test.ts',
   'packages/holdfast/src/base/node/process-lock.slow.test.ts',
   'packages/holdfast/src/database/postgres/job-speed.test.ts',
@@ -79,6 +80,7 @@ const REAL_TIME = [
   'test/integration/ordinary-code/bursts.slow.test.ts',
   'test/integration/platforms/serverless.slow.test.ts',
   'test/suites/database/{exhausted-pool,frozen-holder}.slow.test.ts',
+  'test/suites/database/real-time.test.ts',
   // When MongoDB has to compete for the CPU, writing 1,000 documents can take longer than a lease.
   'test/suites/{database,jobs}/mongodb.slow.test.ts',
   'test/suites/jobs/bursts.slow.test.ts',

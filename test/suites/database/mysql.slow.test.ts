@@ -1,11 +1,11 @@
-/** Runs the database suite on MySQL. */
+/** Runs the database suite on MySQL. `real-time.test.ts` has the remaining cases. */
 
 import { describe } from 'vitest';
 import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import { installed } from '#support/servers/daemon.ts';
-import { runSuite } from './run.ts';
+import { MAIN_CASES, runSuite } from './run.ts';
 import { startMysqlShop, toClients } from './sql.ts';
 
 describe.skipIf(!installed('mariadbd'))('MySQL', () => {
-  runSuite('MySQL', startMysqlShop, toClients(MYSQL_ORMS));
+  runSuite('MySQL', startMysqlShop, toClients(MYSQL_ORMS), { cases: MAIN_CASES });
 });

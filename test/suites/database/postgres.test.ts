@@ -1,9 +1,9 @@
-/** Runs the database suite on PostgreSQL. */
+/** Runs the database suite on PostgreSQL. `real-time.test.ts` has the remaining cases. */
 
 import { describe } from 'vitest';
 import { ORMS, openPrisma8OnUrl } from '#support/orms/clients.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
-import { runSuite } from './run.ts';
+import { MAIN_CASES, runSuite } from './run.ts';
 import { startPostgresShop, toClients } from './sql.ts';
 
 describe.skipIf(!hasPostgres)('PostgreSQL', () => {
@@ -11,10 +11,11 @@ describe.skipIf(!hasPostgres)('PostgreSQL', () => {
     'PostgreSQL',
     startPostgresShop,
     toClients({ ...ORMS, 'Prisma 8 on a URL': openPrisma8OnUrl }),
+    { cases: MAIN_CASES },
   );
 });
 
 describe.skipIf(!hasPostgres)('PostgreSQL with locks in another backend', () => {
   const start = async () => ({ ...(await startPostgresShop()), locks: undefined });
-  runSuite('PostgreSQL', start, toClients({ pg: ORMS.pg! }));
+  runSuite('PostgreSQL', start, toClients({ pg: ORMS.pg! }), { cases: MAIN_CASES });
 });

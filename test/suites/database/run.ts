@@ -8,7 +8,7 @@ import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, test } from 'vitest';
 import { freshDirectory } from '#support/servers/daemon.ts';
 import { connect, type LockClient } from '../../../packages/holdfast/src/index.ts';
-import { CALLBACK_CASES } from './cases/callbacks.ts';
+import { CALLBACK_CASES, REAL_TIME_CASES } from './cases/callbacks.ts';
 import { GRANT_CASES } from './cases/grants.ts';
 import { HANDLE_CASES } from './cases/handle.ts';
 import { JOB_CASES } from './cases/jobs.ts';
@@ -27,7 +27,8 @@ import {
 } from './pair.ts';
 import { type Case, type Guard, nothing, POOL_SIZE, type Scene } from './scene.ts';
 
-const CASES = [
+/** Every case except the ones in `REAL_TIME_CASES`. */
+export const MAIN_CASES: Case[] = [
   // The pool cases have to run before any connection is cut, because postgres.js 3 would report
   // that error to the application's next transaction.
   POOL_CASES,
@@ -60,6 +61,7 @@ export function runSuite(
   database: DatabaseName,
   start: () => Promise<Server>,
   clients: Readonly<Record<string, OpenClient>>,
+  { cases = [...MAIN_CASES, ...REAL_TIME_CASES] }: { readonly cases?: readonly Case[] } = {},
 ): void {
   let world: World;
   const opened = new Map<string, DatabaseClient>();
@@ -102,7 +104,7 @@ export function runSuite(
       own = { locks, client, holdfast: await client.guard({ locks }) };
       return () => own.holdfast.close().then(client.close);
     });
-    for (const one of CASES.filter(({ needs }) => !needs.some(lacks)))
+    for (const one of cases.filter(({ needs }) => !needs.some(lacks)))
       test(one.name, { concurrent: false }, () => runCase(one, world, { ...own, ...traits }));
   });
 }

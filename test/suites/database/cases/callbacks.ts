@@ -91,23 +91,6 @@ export const CALLBACK_CASES: Case[] = [
       await holdfast.withLock(a, () => assert.rejects(late()));
       await expectSales();
     },
-    async 'a callback that awaits a slow service keeps its lock past idleTimeout and waitTimeout'({
-      open,
-      locks,
-      other,
-      a,
-      sell,
-      expectSales,
-    }) {
-      const holdfast = await open({ locks, idleTimeout: '3s' });
-      const resume = await stayInside((stay) =>
-        holdfast.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { waitTimeout: '3s' }),
-      );
-      const next = other.holdfast.withLock(a, other.selling('next'));
-      await pause(3_500);
-      await Promise.all([resume(), next]);
-      await expectSales('slow', 'next');
-    },
     async "an aborted callback can't write anymore, but keeps its locks until it settles"({
       canJoin,
       holdfast,
@@ -250,3 +233,24 @@ export const CALLBACK_CASES: Case[] = [
     },
   }),
 ];
+
+/** These cases fail if the process doesn't get the CPU for a couple of seconds. */
+export const REAL_TIME_CASES: Case[] = cases(['async callbacks'], {
+  async 'a callback that awaits a slow service keeps its lock past idleTimeout and waitTimeout'({
+    open,
+    locks,
+    other,
+    a,
+    sell,
+    expectSales,
+  }) {
+    const holdfast = await open({ locks, idleTimeout: '3s' });
+    const resume = await stayInside((stay) =>
+      holdfast.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { waitTimeout: '3s' }),
+    );
+    const next = other.holdfast.withLock(a, other.selling('next'));
+    await pause(3_500);
+    await Promise.all([resume(), next]);
+    await expectSales('slow', 'next');
+  },
+});
