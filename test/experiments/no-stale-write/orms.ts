@@ -182,6 +182,7 @@ function runTests({ options, log }: Context): Report {
       'implicit-transactions',
       'follow/clients',
       'suites/database/postgres',
+      'suites/database/real-time',
       'database/postgres/transaction.test',
       'database/postgres/with-lock.test',
     ),
@@ -192,6 +193,7 @@ function runTests({ options, log }: Context): Report {
       'jobs/mysql',
       'jobs/store',
       'database/implicit',
+      'database/real-time',
       'implicit-transactions',
     ),
   };

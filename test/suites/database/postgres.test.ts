@@ -1,18 +1,13 @@
 /** Runs the database suite on PostgreSQL. `real-time.test.ts` has the remaining cases. */
 
 import { describe } from 'vitest';
-import { ORMS, openPrisma8OnUrl } from '#support/orms/clients.ts';
+import { ORMS } from '#support/orms/clients.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { MAIN_CASES, runSuite } from './run.ts';
-import { startPostgresShop, toClients } from './sql.ts';
+import { POSTGRES_CLIENTS, startPostgresShop, toClients } from './sql.ts';
 
 describe.skipIf(!hasPostgres)('PostgreSQL', () => {
-  runSuite(
-    'PostgreSQL',
-    startPostgresShop,
-    toClients({ ...ORMS, 'Prisma 8 on a URL': openPrisma8OnUrl }),
-    { cases: MAIN_CASES },
-  );
+  runSuite('PostgreSQL', startPostgresShop, POSTGRES_CLIENTS, { cases: MAIN_CASES });
 });
 
 describe.skipIf(!hasPostgres)('PostgreSQL with locks in another backend', () => {

@@ -4,17 +4,16 @@
  */
 
 import { describe } from 'vitest';
-import { ORMS, openPrisma8OnUrl } from '#support/orms/clients.ts';
+import { ORMS } from '#support/orms/clients.ts';
 import { MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
 import { hasPostgres } from '#support/postgres-backend.ts';
 import { installed } from '#support/servers/daemon.ts';
 import { REAL_TIME_CASES as cases } from './cases/callbacks.ts';
 import { runSuite } from './run.ts';
-import { startMysqlShop, startPostgresShop, toClients } from './sql.ts';
+import { POSTGRES_CLIENTS, startMysqlShop, startPostgresShop, toClients } from './sql.ts';
 
 describe.skipIf(!hasPostgres)('PostgreSQL', () => {
-  const clients = toClients({ ...ORMS, 'Prisma 8 on a URL': openPrisma8OnUrl });
-  runSuite('PostgreSQL', startPostgresShop, clients, { cases });
+  runSuite('PostgreSQL', startPostgresShop, POSTGRES_CLIENTS, { cases });
 });
 
 describe.skipIf(!hasPostgres)('PostgreSQL with locks in another backend', () => {

@@ -1,6 +1,6 @@
 /** PostgreSQL and MySQL fixtures, with default settings and a user who only owns one database. */
 import { createConnection, createPool, type RowDataPacket } from 'mysql2/promise';
-import { ORMS } from '#support/orms/clients.ts';
+import { ORMS, openPrisma8OnUrl } from '#support/orms/clients.ts';
 import { asRole, customersOf, openPool } from '#support/orms/database.ts';
 import type { Library } from '#support/orms/libraries.ts';
 import { CREATE_SALES, MYSQL_ORMS } from '#support/orms/mysql-clients.ts';
@@ -17,6 +17,11 @@ type OpenLibrary = (url: string, poolSize: number) => Opened | Promise<Opened>;
 const CREATE_COUNTERS = 'create table counters (name varchar(50) primary key, n int)';
 const insertCounters = (names: readonly string[]) =>
   `insert into counters values ${names.map((name) => `('${name}', 0)`)}`;
+
+export const POSTGRES_CLIENTS: Record<string, OpenClient> = toClients({
+  ...ORMS,
+  'Prisma 8 on a URL': openPrisma8OnUrl,
+});
 
 export function toClients(
   libraries: Readonly<Record<string, OpenLibrary>>,

@@ -56,9 +56,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
 
     it("if the guard isn't installed", async () => {
       await pool.query('create database empty');
-      const stranger = openPool(asRole(server.url.replace(/postgres$/, 'empty'), 'app'));
-      onTestFinished(() => stranger.end());
-      await expect(createHoldfast(stranger)).rejects.toMatchObject(refused);
+      const empty = openPool(asRole(server.url.replace(/postgres$/, 'empty'), 'app'));
+      onTestFinished(() => empty.end());
+      await expect(createHoldfast(empty)).rejects.toMatchObject(refused);
     });
 
     it.for(Object.keys(ORMS))('if the owner has installed the guard through %s', async (name) => {
