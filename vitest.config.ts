@@ -33,6 +33,7 @@ class LongFirst extends BaseSequencer {
  */
 const ALONE = [
   'test/integration/round-trips.test.ts',
+  'test/integration/ordinary-code/burst-cost.slow.test.ts',
   'test/suites/jobs/postgres-generic.slow.test.ts',
   // Fake timers and a mocked clock would also drive the timers that earlier files have left behind.
   'test/suites/schedules/{postgres,*.slow}.test.ts',

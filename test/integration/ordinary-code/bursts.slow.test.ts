@@ -129,25 +129,3 @@ for (const { name, canRun, open } of SETUPS) {
     });
   });
 }
-
-test.skipIf(!installed(...postgresCommands))(
-  'starting calls inside a callback takes about as much CPU time as starting them outside',
-  async () => {
-    const { holdfast } = await openPostgres(undefined);
-    const measureStart = async (): Promise<number> => {
-      const cancel = new AbortController();
-      const { signal } = cancel;
-      const before = process.cpuUsage();
-      const calls = times(8_000, (id) => holdfast.withLock(`seats/${id}`, () => {}, { signal }));
-      await new Promise(setImmediate);
-      const { user } = process.cpuUsage(before);
-      cancel.abort();
-      await Promise.allSettled(calls);
-      return user;
-    };
-    await holdfast.withLock('warm-up', (tx) => Object(tx).query('select 1'));
-    const outside = await measureStart();
-    expect(await holdfast.withLock('all', measureStart)).toBeLessThan(3 * outside);
-  },
-  TIMEOUT_MS,
-);
