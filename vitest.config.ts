@@ -66,6 +66,7 @@ const REAL_TIME = [
   'packages/holdfast/src/backend/redis/{backend,conformance,data-loss}.test.ts',
   'packages/holdfast/src/backend/rows/primitives.slow.test.ts',
   'packages/holdfast/src/base/node/process-lock.slow.test.ts',
+  'packages/holdfast/src/database/mongodb/holdfast.slow.test.ts',
   'packages/holdfast/src/database/postgres/job-speed.test.ts',
   'packages/holdfast/src/database/sqlite/processes.slow.test.ts',
   'packages/holdfast/src/guard/cache/cache.slow.test.ts',
@@ -86,7 +87,7 @@ const REAL_TIME = [
   'test/suites/{database,jobs}/mongodb.slow.test.ts',
   'test/suites/jobs/bursts.slow.test.ts',
   // These send thousands of requests to a server, one after another. Each request waits for the
-  // CPU, so next to five other files, a ten-second test can take over two minutes.
+  // CPU, so next to other files, a ten-second test can take over two minutes.
   'packages/etcd/test/kv/fake-kv.slow.test.ts',
   'packages/holdfast/src/backend/rows/conformance.slow.test.ts',
 ];
@@ -117,8 +118,9 @@ const config: ViteUserConfig = {
   ssr: { resolve: { conditions: ['holdfast/source'] } },
   test: {
     pool: 'forks',
-    // Many tests wait on real servers, so two cores can handle more than two workers.
-    maxWorkers: 6,
+    // Many tests wait on real servers, so two cores can handle more than two workers. With six, a
+    // slow machine is so busy that healthy processes miss their deadlines.
+    maxWorkers: 4,
     // Concurrent tests hold leases in real time, and a busy machine would miss renewals with a
     // higher limit. Test files can't override this setting.
     maxConcurrency: 5,
