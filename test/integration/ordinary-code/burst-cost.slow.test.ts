@@ -2,9 +2,10 @@
  * Checks that starting a call doesn't take longer as a burst grows, because that would block the
  * event loop until leases expire.
  *
- * These tests count the functions and blocks that V8 runs. CPU time would be too noisy, because
- * most of it goes to garbage collection. V8 only counts the blocks in functions that it compiles
- * after counting has started, so this file needs its own process.
+ * CPU time would be too noisy, because most of it goes to garbage collection, so these tests count
+ * steps instead. A step is running one of Holdfast's functions or blocks, or visiting an entry in a
+ * `Set` or a `Map`. Counting them changes V8's settings and built-ins, so this file needs its own
+ * process.
  */
 import { Session } from 'node:inspector/promises';
 import { setFlagsFromString } from 'node:v8';
@@ -13,6 +14,7 @@ import { hasPostgres } from '#support/postgres-backend.ts';
 import { type Replica, times, usePostgres } from './app.ts';
 
 const inspector = new Session();
+let visitedEntries = 0;
 
 beforeAll(async () => {
   // Optimized code doesn't count all of its function calls.
@@ -20,18 +22,32 @@ beforeAll(async () => {
   inspector.connect();
   await inspector.post('Profiler.enable');
   await inspector.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true });
+  countVisits(new Set().values());
+  countVisits(new Map().values());
 });
 afterAll(() => inspector.disconnect());
 
-/** Returns how many of Holdfast's functions and blocks have run since the last count. */
+/** Patches all iterators of this kind, because a copy such as `new Set(queue)` doesn't run any of our code. */
+function countVisits(iterator: Iterator<unknown>): void {
+  const prototype: Iterator<unknown> = Object.getPrototypeOf(iterator);
+  const { next } = prototype;
+  prototype.next = function () {
+    visitedEntries++;
+    return next.call(this);
+  };
+}
+
+/** Returns the number of steps since the last count. */
 async function countSteps(): Promise<number> {
   // This waits for promise callbacks but not for I/O, so no transaction can finish in the meantime.
   await new Promise((resolve) => process.nextTick(resolve));
   const { result } = await inspector.post('Profiler.takePreciseCoverage');
-  return result
+  const steps = result
     .filter(({ url }) => url.includes('packages/holdfast/src/'))
     .flatMap(({ functions }) => functions.flatMap(({ ranges }) => ranges))
-    .reduce((sum, { count }) => sum + count, 0);
+    .reduce((sum, { count }) => sum + count, visitedEntries);
+  visitedEntries = 0;
+  return steps;
 }
 
 /** Starts a burst of `size` calls, and returns how many steps it takes to start one more. */
